@@ -69,7 +69,7 @@ pub use cursor::{Cursor, Stage};
 pub use error::LoadError;
 pub use guard::{Guard, takes_transactions};
 pub use pending_indexes::build_indexes;
-pub use preflight::{PredictedError, predict_errors};
+pub use preflight::{Preflight, predict_errors};
 pub use prepare::source_fcv;
 pub use search_indexes::create_search_index;
 pub use server::Server;
@@ -77,7 +77,7 @@ pub use target::{OnBlocked, Target};
 pub use transaction::{Transaction, start_transaction};
 
 use create::CreatePlan;
-pub(crate) use create::{compatible, index_of, never_expiring, widened};
+pub(crate) use create::{index_label, portable_index, replace_nan_expiry, widen_capped};
 use features::Features;
 use outcomes::Outcomes;
 use prepare::{Survey, databases, free_bytes, names_in, needs_a_name};
@@ -86,9 +86,9 @@ use schedule::{Round, Schedule, schedule};
 use search_indexes::{Endangered, SearchIndexes};
 
 /// A server keeps the files of a dropped collection for snapshot reads, five minutes by default, and until its next checkpoint.
-const FILES_GO_WITHIN: Duration = Duration::from_secs(6 * 60);
+const FILE_REMOVAL_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 /// Pause between two looks at the free space.
-const SPACE_EVERY: Duration = Duration::from_secs(5);
+const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a load is carried out.
 #[derive(Clone, Debug)]
@@ -261,14 +261,14 @@ async fn load_unboxed(
                 .await?;
         }
     }
-    load.search_indexes(&mut search, true).await?;
+    load.finish_search_indexes(&mut search).await?;
 
     if load.outcomes.first_error().is_none() {
         let done = async {
-            load.server_settings().await?;
-            load.accounts().await
+            load.restore_settings().await?;
+            load.restore_accounts().await
         };
-        load.isolate(None, Step::Indexes, done.await)?;
+        load.isolate_error(None, Step::Indexes, done.await)?;
     }
 
     load.finish(chosen, search, remarks).await
@@ -327,7 +327,7 @@ impl Load<'_> {
                     }
                 }
             }
-            self.search_indexes(search, false).await?;
+            self.create_ready_search_indexes(search).await?;
         }
         Ok(())
     }
@@ -379,7 +379,7 @@ impl Load<'_> {
                 .map(|(name, _)| name)
                 .collect();
             self.for_each_item(&[index], Step::Indexes, |item, plan| {
-                self.replace_with(item, plan, &group)
+                self.replace_in_group(item, plan, &group)
             })
             .await?;
         }
@@ -396,8 +396,10 @@ impl Load<'_> {
 
         let began = Instant::now();
         let db = items().next().map(|item| item.to.db.as_str());
-        while began.elapsed() < FILES_GO_WITHIN && free_bytes(self.target, db).await?.is_some_and(|free| free < bytes) {
-            tokio::time::sleep(SPACE_EVERY).await;
+        while began.elapsed() < FILE_REMOVAL_TIMEOUT
+            && free_bytes(self.target, db).await?.is_some_and(|free| free < bytes)
+        {
+            tokio::time::sleep(SPACE_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -425,7 +427,7 @@ impl Load<'_> {
                 let is_done = matches!(self.progress.stage(&item.to), Some(Stage::Done { .. }));
                 if !is_done && !self.outcomes.has_failed(&item.to) {
                     let acting = act(item, plan);
-                    running.push(async move { self.isolate(Some(&item.to), step, acting.await) });
+                    running.push(async move { self.isolate_error(Some(&item.to), step, acting.await) });
                 }
             }
 
@@ -436,8 +438,13 @@ impl Load<'_> {
         }
     }
 
-    /// Records the error of one part, so that the load goes on without it. Returns only a general one.
-    fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadError>) -> Result<(), LoadError> {
+    /// Records the error of one part, so that the load goes on without it. An error that would hit all parts is returned instead.
+    fn isolate_error(
+        &self,
+        name: Option<&Namespace>,
+        step: Step,
+        result: Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
         match result {
             Err(error @ LoadError::Differs { .. }) => {
                 self.outcomes.record_error(name, Step::Verifying, error);

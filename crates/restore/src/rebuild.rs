@@ -97,7 +97,7 @@ pub async fn rebuild(
         remarks: old.planned.remarks.clone(),
         ..Loaded::default()
     };
-    let mut loaded = shards.into_iter().fold(initial, joined);
+    let mut loaded = shards.into_iter().fold(initial, merge_results);
 
     let config_observer = progress.of_shard(CONFIG_SERVERS);
     let config_load = load(
@@ -108,7 +108,7 @@ pub async fn rebuild(
         progress.cursor_of(CONFIG_SERVERS),
         &config_observer,
     );
-    loaded = joined(loaded, config_load.await?);
+    loaded = merge_results(loaded, config_load.await?);
 
     progress.step(Step::Indexes);
     tables::write(&old.catalog, &new.config, &members, &mut loaded).await?;
@@ -118,7 +118,7 @@ pub async fn rebuild(
         .extend(copy_parameters(&*old.catalog.config, &all).await?);
     loaded.written.add(&Namespace::new("config", PARAMETERS));
 
-    join(new, &members).await?;
+    join_shards(new, &members).await?;
     // Older servers write shard versions differently. They read the tables at the first request of a mongos.
     if release(&members.config.version) >= Some((6, 0)) {
         let shards = members.shards.keys().map(|name| target_of(new, name));
@@ -139,7 +139,7 @@ pub async fn rebuild(
 /// The name under which the cursor of the config servers' users is saved. No shard can have it.
 const CONFIG_SERVERS: &str = "/config";
 
-fn joined(mut all: Loaded, member: Loaded) -> Loaded {
+fn merge_results(mut all: Loaded, member: Loaded) -> Loaded {
     all.collections.extend(member.collections);
     all.remarks.extend(member.remarks);
     all.left_out.extend(member.left_out);
@@ -242,7 +242,7 @@ fn fail_if_unfit(target: &Target, reason: Option<String>) -> Result<(), LoadErro
 }
 
 /// Writes the identity of each shard, which makes it join the cluster.
-async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
+async fn join_shards(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
     for (name, target) in &new.shards {
         let identity = identity(name, &members.cluster_id, &members.config.connection_string());
         // The role `restore` may insert here, but not update. An identity that exists is that of an earlier attempt.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use headwater_point::naming::{Chosen, Item, Kind};
 
-use crate::load::index_of;
+use crate::load::index_label;
 
 /// The namespaces, indexes and accounts that a target got, by the names that lists of omissions use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ fn parts(item: &Item, plan: &Chosen) -> Vec<String> {
         Kind::Roles => accounts("role "),
         Kind::Collection | Kind::TimeSeries => {
             let indexes = item.data.iter().flat_map(|data| data.indexes.iter());
-            indexes.map(|index| index_of(index, &item.to)).collect()
+            indexes.map(|index| index_label(index, &item.to)).collect()
         }
         Kind::View(_) | Kind::Settings | Kind::AuthSchema => Vec::new(),
     }

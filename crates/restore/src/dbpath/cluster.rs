@@ -11,7 +11,7 @@ use headwater_protocol::admin::ClusterHosts;
 use headwater_protocol::error::RequestError;
 
 use super::Sender;
-use super::contents::{Compatibility, Contents, Documents, id_of, version_row, versions};
+use super::contents::{Compatibility, Contents, Documents, id_of, version_collection, version_row};
 use super::plan::renamed_sets;
 use crate::load::server_settings::{Acknowledgers, PARAMETERS, rows};
 use crate::rebuild::settle::{CARDINALITY, NO_PLACEMENT_HISTORY};
@@ -75,7 +75,7 @@ impl Sender {
                 is_config: member == config,
             };
             // The other members count too, since other commands write their directories from the same plan.
-            let mut contents = cluster.member(shard_of(member), seed).await?;
+            let mut contents = cluster.member_contents(shard_of(member), seed).await?;
             written.join(std::mem::take(&mut contents.written));
             left_out.append(&mut contents.left_out);
             if new.only.as_ref().is_none_or(|only| only == member) {
@@ -97,7 +97,7 @@ impl Sender {
 
 impl Cluster<'_> {
     /// The contents of the directory of one shard, or of the config servers.
-    async fn member(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceError> {
+    async fn member_contents(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceError> {
         let catalog = &self.old.catalog;
         let config = &*self.old.catalog.config;
         let mut contents = Contents::new(Some(seed.clone()), &self.compatibility)?;
@@ -107,7 +107,7 @@ impl Cluster<'_> {
         }
 
         if !seed.is_config || version_row(config, "shardIdentity").await?.is_some() {
-            contents.add_rows(&versions(), [identity(shard, &self.id, &self.config)])?;
+            contents.add_rows(&version_collection(), [identity(shard, &self.id, &self.config)])?;
         }
 
         let parameters = Namespace::new("config", PARAMETERS);

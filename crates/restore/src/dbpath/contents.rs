@@ -12,11 +12,11 @@ use headwater_point::source::{PointInTimeCollection, Source, SourceError};
 
 use crate::load::features::{Features, Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN, INTERNAL, PARAMETERS, rows};
-use crate::load::{compatible, never_expiring};
+use crate::load::{portable_index, replace_nan_expiry};
 use crate::rebuild::tables::TableRows;
 use crate::reconcile::Written;
 
-pub(super) fn versions() -> Namespace {
+pub(super) fn version_collection() -> Namespace {
     Namespace::new("admin", "system.version")
 }
 
@@ -26,7 +26,7 @@ pub(super) fn id_of(row: &Document) -> &str {
 
 /// The document of `admin.system.version` with this `_id`.
 pub(super) async fn version_row(source: &dyn Source, id: &str) -> Result<Option<Document>, SourceError> {
-    Ok(rows(source, &versions())
+    Ok(rows(source, &version_collection())
         .await?
         .into_iter()
         .find(|row| id_of(row) == id))
@@ -55,8 +55,11 @@ impl Compatibility {
 
 /// Where the documents of a collection come from.
 pub(super) enum Documents<'a> {
+    /// A collection of the backup.
     Item(&'a dyn Source, &'a Item),
+    /// A routing table, adapted to the new cluster.
     Table(TableRows<'a>),
+    /// Documents that the restore itself has built.
     Made(Vec<RawDocumentBuf>),
 }
 
@@ -82,7 +85,7 @@ impl<'a> Contents<'a> {
             left_out: Vec::new(),
             written: Written::default(),
         };
-        contents.add_rows(&versions(), compatibility.row.clone())?;
+        contents.add_rows(&version_collection(), compatibility.row.clone())?;
         Ok(contents)
     }
 
@@ -102,8 +105,8 @@ impl<'a> Contents<'a> {
             .iter()
             .filter(|index| !index.contains_key("clustered"))
             .map(|index| {
-                let mut index = compatible(index);
-                never_expiring(&mut index);
+                let mut index = portable_index(index);
+                replace_nan_expiry(&mut index);
                 encode(&name, &index)
             });
 

@@ -12,7 +12,7 @@ use headwater_point::source::{Source, SourceError};
 use headwater_protocol::admin::{ClusterHosts, RestorePlanView, Topology};
 
 use super::contents::Compatibility;
-use crate::load::index_of;
+use crate::load::index_label;
 
 /// Checks the names and addresses of the new servers, which no server checks before it has the data.
 pub fn check(topology: &Topology) -> Result<(), String> {
@@ -121,7 +121,7 @@ pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePla
 
         for index in data.indexes.iter().filter(|index| !index.contains_key("clustered")) {
             let doubt = definitions::encode(index).ok().and_then(|index| foreseen_doubt(&index));
-            let name = index_of(index, to);
+            let name = index_label(index, to);
             match doubt {
                 _ if data.documents == 0 => {}
                 Some(doubt) => view

@@ -18,7 +18,7 @@ use headwater_protocol::error::RequestError;
 use super::contents::{Compatibility, Contents, Documents};
 use crate::reconcile::reconcile;
 
-/// Collections whose first documents are read at once, so that small ones do not each wait for a bucket. A capped one
+/// Collections whose first documents are read at once, so that small ones do not each wait for the store. A capped one
 /// holds up to 64 MiB.
 const OPENED_AT_ONCE: usize = 4;
 /// A replay of the oplog may take longer than a command or a proxy waits in silence, which is a minute or two.
@@ -158,13 +158,13 @@ impl Sender {
                 .map(|(_, (definition, documents))| open(definition, documents))
                 .collect();
             for opened in try_join_all(group).await? {
-                self.collection(opened).await?;
+                self.send_collection(opened).await?;
             }
         }
         Ok(())
     }
 
-    async fn collection(&mut self, mut opened: OpenCollection<'_>) -> Result<(), RequestError> {
+    async fn send_collection(&mut self, mut opened: OpenCollection<'_>) -> Result<(), RequestError> {
         self.send(stream::collection(&opened.definition)).await?;
 
         let mut batcher = Batcher::default();

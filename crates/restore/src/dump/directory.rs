@@ -1,5 +1,5 @@
 //! Writes a dump directory. All files are first written to `<root>.partial`, which is renamed to `<root>` once they are durable:
-//! a directory with that name is always complete. A volume cannot be renamed, so its files are moved up from
+//! a directory with that name is always complete. A mount point cannot be renamed, so there the files are moved up from
 //! `dump.partial` within it, which stays until the last one has arrived.
 //!
 //! Files and directories are created and renamed by blocking calls. A call of `tokio::fs` goes on after its future is dropped, so it could

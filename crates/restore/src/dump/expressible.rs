@@ -10,7 +10,7 @@ use headwater_point::definitions;
 use headwater_point::naming::{Chosen, Item, Kind};
 use headwater_point::timeseries::{automatic_index, seen_index};
 
-use crate::load::{index_of, never_expiring, widened};
+use crate::load::{index_label, replace_nan_expiry, widen_capped};
 
 /// Names that denote a type if they are the first of a document.
 const TYPES: [&str; 18] = [
@@ -52,14 +52,14 @@ pub fn expressible(mut chosen: Chosen) -> Chosen {
             match replaced {
                 Some(index) => chosen.left_out.push(format!(
                     "{}: {remark}, which conflicts with it",
-                    index_of(&index, &item.to)
+                    index_label(&index, &item.to)
                 )),
                 None => chosen
                     .remarks
                     .push(format!("{remark}, which it lacked: drop it afterwards")),
             }
         }
-        chosen.left_out.extend(untranslatable(item));
+        chosen.left_out.extend(untranslatable_indexes(item));
     }
 
     let reason = "a dump cannot express text that is not UTF-8, nor names such as $date in a definition";
@@ -77,7 +77,7 @@ pub fn expressible(mut chosen: Chosen) -> Chosen {
 }
 
 /// The indexes of a series that only the server itself can create.
-fn untranslatable(item: &Item) -> Vec<String> {
+fn untranslatable_indexes(item: &Item) -> Vec<String> {
     let (Kind::TimeSeries, Some(data)) = (&item.kind, &item.data) else {
         return Vec::new();
     };
@@ -85,7 +85,7 @@ fn untranslatable(item: &Item) -> Vec<String> {
     data.indexes
         .iter()
         .filter(|index| seen_index(&data.options, index).is_none() && !index.contains_key("clustered"))
-        .map(|index| format!("{}: only the server itself can create it", index_of(index, &item.to)))
+        .map(|index| format!("{}: only the server itself can create it", index_label(index, &item.to)))
         .collect()
 }
 
@@ -120,7 +120,7 @@ fn widen(item: &mut Item) -> Option<String> {
     let name = item.to.clone();
     let data = item.data.as_mut().filter(|data| data.options.contains_key("capped"))?;
     let mut options = data.options.clone();
-    let mut bounds = widened(&mut options, data)?;
+    let mut bounds = widen_capped(&mut options, data)?;
     data.options = options;
 
     bounds.insert("collMod", &name.coll);
@@ -143,11 +143,11 @@ fn leave_out(item: &mut Item) -> Vec<String> {
     }
 
     data.change_indexes(|indexes| {
-        indexes.iter_mut().for_each(never_expiring);
+        indexes.iter_mut().for_each(replace_nan_expiry);
         indexes.retain(|index| {
             let is_written = !index.values().any(is_inexpressible);
             if !is_written {
-                left_out.push(index_of(index, &from));
+                left_out.push(index_label(index, &from));
             }
             is_written
         });

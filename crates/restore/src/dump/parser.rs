@@ -134,10 +134,10 @@ impl ArchiveParser {
                     self.state = State::Header;
                 }
                 State::Header => {
-                    let Some(document) = self.document(limits::MIB)? else {
+                    let Some(document) = self.take_document(limits::MIB)? else {
                         return Ok(None);
                     };
-                    let server_version = self.header(&document)?;
+                    let server_version = self.parse_header(&document)?;
                     self.state = State::Prelude;
                     return Ok(Some(Event::Header { server_version }));
                 }
@@ -152,17 +152,17 @@ impl ArchiveParser {
                         continue;
                     }
 
-                    let Some(document) = self.document(limits::DOCUMENT_MAX_BYTES)? else {
+                    let Some(document) = self.take_document(limits::DOCUMENT_MAX_BYTES)? else {
                         return Ok(None);
                     };
-                    let entry = self.entry(&document)?;
+                    let entry = self.parse_entry(&document)?;
                     return Ok(Some(Event::Entry(entry)));
                 }
                 State::Between => {
-                    let Some(document) = self.document(limits::MIB)? else {
+                    let Some(document) = self.take_document(limits::MIB)? else {
                         return Ok(None);
                     };
-                    self.state = self.segment(&document)?;
+                    self.state = self.parse_segment_header(&document)?;
                 }
                 State::Segment(index) => {
                     if self.skip_terminator() {
@@ -170,7 +170,7 @@ impl ArchiveParser {
                         continue;
                     }
 
-                    let Some(documents) = self.documents()? else {
+                    let Some(documents) = self.take_documents()? else {
                         return Ok(None);
                     };
                     self.entries[index].crc.update(&documents.bytes);
@@ -236,12 +236,12 @@ impl ArchiveParser {
     }
 
     /// Takes a whole document from the buffer.
-    fn document(&mut self, max: usize) -> Result<Option<Bytes>, ArchiveError> {
+    fn take_document(&mut self, max: usize) -> Result<Option<Bytes>, ArchiveError> {
         Ok(self.document_len(&self.buffer, max)?.map(|len| self.take(len)))
     }
 
     /// Takes all whole documents from the start of the buffer.
-    fn documents(&mut self) -> Result<Option<Documents>, ArchiveError> {
+    fn take_documents(&mut self) -> Result<Option<Documents>, ArchiveError> {
         let Some(mut end) = self.document_len(&self.buffer, limits::DOCUMENT_MAX_BYTES)? else {
             return Ok(None);
         };
@@ -274,7 +274,7 @@ impl ArchiveParser {
         Ok(Some(len))
     }
 
-    fn header(&self, document: &[u8]) -> Result<String, ArchiveError> {
+    fn parse_header(&self, document: &[u8]) -> Result<String, ArchiveError> {
         let fields = ["concurrent_collections", "version", "server_version", "tool_version"];
         let [_, version, server_version, _] = self.fields(document, fields)?;
         match version.as_str() {
@@ -283,7 +283,7 @@ impl ArchiveParser {
         }
     }
 
-    fn entry(&mut self, document: &[u8]) -> Result<Entry, ArchiveError> {
+    fn parse_entry(&mut self, document: &[u8]) -> Result<Entry, ArchiveError> {
         let fields = ["db", "collection", "metadata", "size", "type"];
         let [db, collection, metadata, _, kind] = self.fields(document, fields)?;
         let entry = Entry {
@@ -307,7 +307,7 @@ impl ArchiveParser {
         Ok(entry)
     }
 
-    fn segment(&mut self, document: &[u8]) -> Result<State, ArchiveError> {
+    fn parse_segment_header(&mut self, document: &[u8]) -> Result<State, ArchiveError> {
         let [db, collection, end, crc] = self.fields(document, ["db", "collection", "EOF", "CRC"])?;
         let name = Namespace::new(self.text(db)?, self.text(collection)?);
         let index = self.by_name.get(&name).copied();

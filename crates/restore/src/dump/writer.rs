@@ -26,7 +26,8 @@ use crate::reconcile::Written;
 const CONCURRENT: usize = 4;
 /// A segment ends once it has this many bytes. A usual batch has more, so its segment is allocated once and never moved.
 const SEGMENT_TARGET: usize = limits::SCAN_BATCH_BYTES / 2;
-/// A filter may keep nothing for longer than a command or a proxy waits in silence. They then get a segment without documents.
+/// A filter may keep nothing for longer than a command or a proxy waits in silence. So after this time they get a segment
+/// without documents.
 const SIGN_OF_LIFE_AFTER: Duration = Duration::from_secs(15);
 /// The name of the tool in the archive.
 const TOOL: &str = concat!("headwater ", env!("CARGO_PKG_VERSION"));
@@ -52,6 +53,9 @@ pub fn archive(
             let _ = chunks.send(Err(error)).await;
         }
     };
+
+    // `work` yields no item itself. It is a part of the stream so that the reader drives it, and cancels it by dropping the
+    // stream.
     stream::select(received, work.into_stream().filter_map(|()| future::ready(None)))
 }
 

@@ -18,6 +18,8 @@ use super::{Load, LoadError, Stage, batch};
 
 /// The database in which servers store users and roles.
 const DATABASE: &str = "admin";
+/// How many accounts one command looks up or inserts, which bounds its size.
+const ACCOUNTS_PER_COMMAND: usize = 1000;
 
 /// The commands and fields for users or for roles.
 struct AccountCommands {
@@ -51,7 +53,7 @@ fn commands_for(kind: &Kind) -> Option<AccountCommands> {
 
 impl Load<'_> {
     /// Restores roles and users.
-    pub(super) async fn accounts(&self) -> Result<(), LoadError> {
+    pub(super) async fn restore_accounts(&self) -> Result<(), LoadError> {
         // Roles come first, because a user can only have roles that exist.
         let roles = self.items.iter().filter(|(item, _)| item.kind == Kind::Roles);
         let users = self.items.iter().filter(|(item, _)| item.kind == Kind::Users);
@@ -100,7 +102,7 @@ impl Load<'_> {
         accounts: &[Bytes],
     ) -> Result<BTreeSet<(String, String)>, LoadError> {
         let mut known = BTreeSet::new();
-        for chunk in accounts.chunks(1000) {
+        for chunk in accounts.chunks(ACCOUNTS_PER_COMMAND) {
             let wanted = chunk.iter().filter_map(|account| identity(commands, account));
             let wanted: Vec<Bson> = wanted
                 .map(|(db, name)| Bson::Document(doc! { commands.name: name, "db": db }))
@@ -121,10 +123,12 @@ impl Load<'_> {
         Ok(known)
     }
 
+    /// Creates accounts through a temporary collection. The server may skip some without an error, so they are looked up
+    /// afterwards.
     async fn merge(&self, item: &Item, commands: &AccountCommands, accounts: &[Bytes]) -> Result<(), LoadError> {
         self.drop_temporary(commands).await?;
         let temporary = DataCollection::ordinary(Namespace::new(DATABASE, commands.temporary));
-        for chunk in accounts.chunks(1000) {
+        for chunk in accounts.chunks(ACCOUNTS_PER_COMMAND) {
             let command = batch::insert(&temporary, chunk).map_err(|error| SourceError::malformed(&item.to, error))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
             sent.map_err(|error| self.target.error(&format!("documents of {}", temporary.name), &error))?;

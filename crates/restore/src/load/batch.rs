@@ -180,7 +180,7 @@ impl Writer {
     }
 }
 
-/// A write command. In this order, the values of unique indexes are freed before they are taken.
+/// The kind of a write command. Run in the order of these variants, writes free a unique value before another one takes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// `delete`.
@@ -191,7 +191,7 @@ pub enum Verb {
     Insert,
 }
 
-/// A write command without its end.
+/// Begins a write command. The caller may add arguments before it finishes the document.
 fn command(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> Writer {
     let (name, list) = match verb {
         Verb::Delete => ("delete", "deletes"),

@@ -55,10 +55,10 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
         .keys()
         .chain(found.keys().filter(|name| !stored.contains_key(name)));
 
-    for name in names.filter(|name| !IGNORED.contains(&name.as_str()) && !is_of_other_type(name, stored)) {
+    for name in names.filter(|name| !IGNORED.contains(&name.as_str()) && !is_for_other_index_type(name, stored)) {
         let [wanted, actual] = [stored, found].map(|side| side.get(name).filter(|value| !is_default(name, value)));
         match (wanted, actual) {
-            (Some(wanted), Some(actual)) if is_kept(name, wanted, actual) => {}
+            (Some(wanted), Some(actual)) if is_equivalent(name, wanted, actual) => {}
             (Some(_), _) => differences.changed.push(name.clone()),
             (None, Some(_)) if !FILLED_IN.contains(&name.as_str()) => differences.added.push(name.clone()),
             (None, _) => {}
@@ -68,7 +68,7 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
 }
 
 /// Whether `definition` is an index, and this an option of another type of index.
-fn is_of_other_type(name: &str, definition: &Document) -> bool {
+fn is_for_other_index_type(name: &str, definition: &Document) -> bool {
     let Some((kind, _)) = OPTIONS_BY_INDEX_TYPE
         .iter()
         .find(|(_, options)| options.contains(&name))
@@ -101,7 +101,7 @@ fn is_default(name: &str, value: &Bson) -> bool {
 }
 
 /// Whether the target's value of an option means the same as the stored one.
-fn is_kept(name: &str, wanted: &Bson, found: &Bson) -> bool {
+fn is_equivalent(name: &str, wanted: &Bson, found: &Bson) -> bool {
     let seconds = |value| number(value).map(|seconds| seconds.min(i32::MAX.into()));
     match name {
         // Neither is the default, so both are true, whatever their type.
@@ -129,7 +129,7 @@ fn is_same(wanted: &Bson, found: &Bson, is_options: bool) -> bool {
             wanted.len() == found.len() && pairs.all(|(value, actual)| is_same(value, actual, is_options))
         }
         (Bson::Double(wanted), Bson::Double(found)) => wanted.total_cmp(found).is_eq(),
-        _ => wanted == found || number(wanted).is_some() && number(wanted) == number(found),
+        _ => wanted == found || (number(wanted).is_some() && number(wanted) == number(found)),
     }
 }
 

@@ -34,7 +34,7 @@ pub struct CreatePlan {
 }
 
 impl CreatePlan {
-    /// For what every server has already.
+    /// A plan that creates nothing, for a collection that every server has already.
     fn nothing(name: &Namespace) -> CreatePlan {
         CreatePlan {
             name: name.clone(),
@@ -107,26 +107,27 @@ pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
         }
     }
     if item.kind == Kind::Collection && data.is_capped() {
-        plan.bounds = widened(&mut create, data);
+        plan.bounds = widen_capped(&mut create, data);
     }
 
     for index in data.indexes.iter() {
         if index.get_str("name").is_ok_and(|index_name| index_name == "_id_") {
             if is_of_version_1(index) {
-                create.insert("idIndex", compatible(index));
+                create.insert("idIndex", portable_index(index));
             }
         } else if !index.contains_key("clustered") {
             let specification = match item.kind {
                 Kind::TimeSeries => timeseries::seen_index(&data.options, index),
-                _ => Some(compatible(index)),
+                _ => Some(portable_index(index)),
             };
             match specification {
                 Some(specification) => plan
                     .indexes
-                    .push(features.index(verbatim(specification, &data.options))),
-                None => plan
-                    .left_out
-                    .push((index_of(index, to), "only the server itself can create it".to_owned())),
+                    .push(features.index(pin_index_options(specification, &data.options))),
+                None => plan.left_out.push((
+                    index_label(index, to),
+                    "only the server itself can create it".to_owned(),
+                )),
             }
         }
     }
@@ -136,7 +137,7 @@ pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
 }
 
 /// The name of an index in the list of what was left out.
-pub(crate) fn index_of(index: &Document, to: &Namespace) -> String {
+pub(crate) fn index_label(index: &Document, to: &Namespace) -> String {
     let name = index
         .get("name")
         .map(headwater_point::definitions::shown)
@@ -181,7 +182,7 @@ pub(super) fn with_uuid(item: &Item, plan: &CreatePlan, features: Features) -> O
         && !data.is_clustered()
     {
         // `applyOps` does not create the index on `_id` by itself, except a clustered one.
-        create.insert("idIndex", compatible(id_index));
+        create.insert("idIndex", portable_index(id_index));
     }
 
     let uuid = Uuid::from_bytes(data.uuid.0);
@@ -195,7 +196,7 @@ const CAPPED_SLACK: u64 = 1 << 20;
 
 /// Widens the bounds of a capped collection that holds more than they allow, because documents grew or the bounds were lowered.
 /// Returns the command that sets the original bounds afterwards: servers from 6.0 on then delete nothing before the next insert.
-pub(crate) fn widened(create: &mut Document, data: &PointInTimeCollection) -> Option<Document> {
+pub(crate) fn widen_capped(create: &mut Document, data: &PointInTimeCollection) -> Option<Document> {
     let bound = |name| create.get(name).and_then(number).and_then(|n| u64::try_from(n).ok());
     let size = bound("size").unwrap_or(0);
     let max = bound("max").unwrap_or(0);
@@ -216,13 +217,13 @@ pub(crate) fn widened(create: &mut Document, data: &PointInTimeCollection) -> Op
 
 /// An index as it must be sent to the target, so that servers neither add defaults of their own nor interpret a value
 /// differently.
-fn verbatim(mut index: Document, options: &Document) -> Document {
+fn pin_index_options(mut index: Document, options: &Document) -> Document {
     // Without a collation the index would get that of the collection. Servers list none for an index that compares
     // bytes. An index of version 1 always compares bytes, and is rejected if it names a collation.
     if options.contains_key("collation") && !index.contains_key("collation") && !is_of_version_1(&index) {
         index.insert("collation", doc! { "locale": "simple" });
     }
-    never_expiring(&mut index);
+    replace_nan_expiry(&mut index);
     // The server rejects an expiry together with the two fields that it lists as the key of a text index.
     if index.contains_key("expireAfterSeconds")
         && let Some(key) = text_key(&index)
@@ -233,7 +234,7 @@ fn verbatim(mut index: Document, options: &Document) -> Document {
 }
 
 /// Replaces an expiry of NaN: some servers treat it as 0 and delete every document, newer ones never delete any.
-pub(crate) fn never_expiring(index: &mut Document) {
+pub(crate) fn replace_nan_expiry(index: &mut Document) {
     let seconds = index.get("expireAfterSeconds").and_then(Bson::as_f64);
     if seconds.is_some_and(f64::is_nan) {
         index.insert("expireAfterSeconds", i32::MAX);
@@ -270,14 +271,14 @@ const ESSENTIAL: [&str; 9] = [
 
 /// A `create` command without the options that the documents do not need, and the names of these options. `None` if there are
 /// none, or if the command creates a view.
-pub(super) fn bare(command: &Document) -> Option<(Document, Vec<String>)> {
+pub(super) fn strip_optional(command: &Document) -> Option<(Document, Vec<String>)> {
     if command.contains_key("viewOn") {
         return None;
     }
 
     if let Ok(entries) = command.get_array("applyOps") {
         let entry = entries.first()?.as_document()?;
-        let (created, removed) = bare(entry.get_document("o").ok()?)?;
+        let (created, removed) = strip_optional(entry.get_document("o").ok()?)?;
         let mut entry = entry.clone();
         entry.insert("o", created);
         let mut command = command.clone();
@@ -303,7 +304,7 @@ pub(crate) fn number(value: &Bson) -> Option<i64> {
 
 /// An index without what one server lists and another rejects: the namespace, which servers before 4.4 wrote into every
 /// index, and the collation `simple`, which servers from 9.0 on list for indexes of version 1.
-pub(crate) fn compatible(index: &Document) -> Document {
+pub(crate) fn portable_index(index: &Document) -> Document {
     let mut index = index.clone();
     index.remove("ns");
     if is_of_version_1(&index) {
@@ -519,16 +520,19 @@ mod tests {
     fn a_collection_can_be_made_without_what_its_documents_do_not_need() {
         let command =
             doc! { "create": "c", "capped": true, "size": 4096, "validator": { "$odd": 1 }, "writeConcern": {} };
-        let (created, without) = bare(&command).unwrap();
+        let (created, without) = strip_optional(&command).unwrap();
         assert_eq!(
             created,
             doc! { "create": "c", "capped": true, "size": 4096, "writeConcern": {} }
         );
         assert_eq!(without, ["validator"]);
-        assert_eq!(bare(&created), None);
-        assert_eq!(bare(&doc! { "create": "v", "viewOn": "c", "pipeline": [] }), None);
+        assert_eq!(strip_optional(&created), None);
+        assert_eq!(
+            strip_optional(&doc! { "create": "v", "viewOn": "c", "pipeline": [] }),
+            None
+        );
         let nested = doc! { "applyOps": [{ "op": "c", "o": command }], "writeConcern": {} };
-        let (nested, without) = bare(&nested).unwrap();
+        let (nested, without) = strip_optional(&nested).unwrap();
         assert_eq!(
             nested,
             doc! { "applyOps": [{ "op": "c", "o": created }], "writeConcern": {} }

@@ -11,7 +11,7 @@ use headwater_model::Namespace;
 use headwater_point::naming::{BUCKETS, Item, Kind};
 
 use super::create::{self, CreatePlan, without_collation_version};
-use super::schedule::aside;
+use super::schedule::temporary_name;
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadError, Stage, Target};
 
@@ -40,7 +40,7 @@ impl Load<'_> {
         let mut retries_left = if self.resumed { LATE_CREATES } else { 0 };
         loop {
             self.drop_existing(item, plan).await?;
-            match self.create_as(item, plan).await {
+            match self.create_with_uuid_if_kept(item, plan).await {
                 // An earlier attempt that was killed may have left a command on its way.
                 Err(LoadError::Taken { .. }) if retries_left > 0 => retries_left -= 1,
                 Err(LoadError::Definition { detail, .. }) => return self.leave_out(item, detail).await,
@@ -167,7 +167,7 @@ impl Load<'_> {
             }
             // This is only the view of the series. Its buckets are listed too, and are checked on their own.
             (Kind::TimeSeries, "timeseries") if existing.uuid.is_none() => Ok(true),
-            (Kind::Collection | Kind::TimeSeries, _) if stores(item, existing) => {
+            (Kind::Collection | Kind::TimeSeries, _) if holds_documents_of(item, existing) => {
                 match self.progress.stage(&item.to) {
                     // An older version saved the cursor without the UUID.
                     Some(Stage::Documents { uuid: None, .. }) => Ok(true),
@@ -197,8 +197,11 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// A server does not list a user's view on the buckets of a series, and older ones drop the buckets with it. So such a view
-    /// is detached from them first. `false`: the name is free, or the view must stay, and then its name is reported as taken.
+    /// Makes it safe to drop `name`. A user's view on the buckets of a series is not listed by the server, and older
+    /// servers would drop the buckets with it. So an unlisted name is first pointed at [`NO_COLLECTION`], in case it is
+    /// such a view.
+    ///
+    /// Returns whether to send the `drop`. If not, the name is free, or the view could not be changed and the `create` will fail.
     async fn prepare_drop(&self, name: &Namespace) -> Result<bool, LoadError> {
         let buckets = format!("{BUCKETS}{}", name.coll);
         if self.features.drops_views_alone() || !self.target.there(&name.db, &[&name.coll, &buckets]).await?.is_empty()
@@ -215,7 +218,7 @@ impl Load<'_> {
     }
 
     /// Creates a collection, with its original UUID if the settings ask for that.
-    async fn create_as(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+    async fn create_with_uuid_if_kept(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         if self.settings.keep_uuids
             && let Some(mut command) = create::with_uuid(item, plan, self.features)
         {
@@ -243,7 +246,7 @@ impl Load<'_> {
             created => return created.map(drop),
         };
 
-        let Some((bare, without)) = create::bare(command) else {
+        let Some((bare, without)) = create::strip_optional(command) else {
             return Err(LoadError::Definition { what, detail });
         };
         self.run_ignoring_collation(name, &bare, "create").await?;
@@ -284,7 +287,7 @@ impl Target {
             .as_ref()
             .is_err_and(|error| error_code(error) == Some(code::ILLEGAL_OPERATION));
         if is_illegal && name.coll == "system.js" {
-            let aside = aside(name);
+            let aside = temporary_name(name);
             let rename = doc! {
                 "renameCollection": name.to_string(), "to": aside.to_string(), "dropTarget": true, "writeConcern": majority(),
             };
@@ -303,7 +306,7 @@ impl Target {
 
 /// Whether a collection at the target is where an item's documents go. A time series is listed with a UUID if it is a
 /// single collection; else its buckets are listed apart.
-fn stores(item: &Item, existing: &ExistingItem) -> bool {
+fn holds_documents_of(item: &Item, existing: &ExistingItem) -> bool {
     match existing.kind.as_str() {
         "collection" => existing.name == item.to_data().coll,
         "timeseries" => item.kind == Kind::TimeSeries && existing.uuid.is_some(),
@@ -340,7 +343,7 @@ mod tests {
                 options: None,
                 uuid: has_uuid.then(|| "ab".to_owned()),
             };
-            assert_eq!(stores(item, &there), expected, "{:?} {there:?}", item.kind);
+            assert_eq!(holds_documents_of(item, &there), expected, "{:?} {there:?}", item.kind);
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Writes the documents of a collection that exists, and counts them or reads them back.
 //!
+//! Several batches are in flight at once, and may be acknowledged in any order. The cursor records only the end of those without
+//! a gap, the [`Watermark`]: if batches 0, 1 and 3 have arrived, a resumed load sends 2 and 3 again.
+//!
 //! A batch may be sent twice: by a retry after a lost reply, or by a resumed load. Only then is a duplicate key harmless.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +43,7 @@ impl Load<'_> {
         };
         match self.digest(data, documents, sum) {
             Some(sent) => self.read_back(item, plan, sent).await?,
-            None => self.count(&plan.data, documents).await?,
+            None => self.check_count(&plan.data, documents).await?,
         }
 
         let counted = Stage::Counted { documents, bytes, uuid };
@@ -208,7 +211,7 @@ impl Load<'_> {
         }
 
         let detail = if item.kind == Kind::TimeSeries && !self.target.withholds_messages {
-            with_bucket(detail, reply, &batch.documents)
+            add_bucket_id(detail, reply, &batch.documents)
         } else {
             detail
         };
@@ -277,7 +280,7 @@ impl Load<'_> {
 
     /// Compares the number of documents with the collection's statistics. If these differ, as they can after a crash of the
     /// target, counts the documents themselves.
-    async fn count(&self, to: &DataCollection, expected: u64) -> Result<(), LoadError> {
+    async fn check_count(&self, to: &DataCollection, expected: u64) -> Result<(), LoadError> {
         let Namespace { db, coll } = &to.name;
         let reply = self.target.run(db, &to.reading(doc! { "count": coll })).await?;
         if reply.get("n").and_then(number) == Some(expected) {
@@ -334,7 +337,7 @@ pub(super) fn number(value: &Bson) -> Option<u64> {
     }
 }
 
-/// The number of documents that existed already. `Err` has the first other write error, or any unless `may_exist`.
+/// The number of documents that existed already. `Err` has the first write error; a duplicate is one unless `may_exist`.
 pub(crate) fn duplicates(reply: &Document, may_exist: bool) -> Result<u64, String> {
     let mut duplicates = 0;
     for error in write_errors(reply) {
@@ -363,7 +366,7 @@ fn has_mixed_schema(reply: &Document) -> bool {
 }
 
 /// The message about a rejected bucket with its `_id`, which some servers leave out.
-fn with_bucket(detail: String, reply: &Document, documents: &[Bytes]) -> String {
+fn add_bucket_id(detail: String, reply: &Document, documents: &[Bytes]) -> String {
     let refused = write_errors(reply).find(|error| error.get_str("errmsg").is_ok_and(|text| text == detail));
     let index = refused.and_then(|error| usize::try_from(error.get_i32("index").ok()?).ok());
     let bucket = index.and_then(|index| RawDocument::from_bytes(documents.get(index)?).ok());
@@ -419,7 +422,7 @@ mod tests {
         assert!(has_mixed_schema(&mixed) && !has_mixed_schema(&invalid));
         let ids = [1, 2].map(|n| bson::oid::ObjectId::from_bytes([n; 12]));
         let documents = ids.map(|id| Bytes::from(bson::serialize_to_vec(&doc! { "_id": id }).unwrap()));
-        let named = |detail: &str| with_bucket(detail.to_owned(), &invalid, &documents);
+        let named = |detail: &str| add_bucket_id(detail.to_owned(), &invalid, &documents);
         assert_eq!(
             named("Document failed validation"),
             format!("bucket {}: Document failed validation", ids[1])

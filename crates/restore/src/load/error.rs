@@ -116,7 +116,7 @@ pub enum LoadError {
     },
 }
 
-/// So much of the first error is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
+/// How much of the first error is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
 const CAUSE_CHARACTERS: usize = 700;
 
 impl LoadError {

@@ -32,7 +32,7 @@ pub struct Features {
 }
 
 impl Features {
-    /// Those of a target, by its version and its feature compatibility version.
+    /// The features of a target, by its version and its feature compatibility version.
     pub fn of(target: &TargetInfo) -> Features {
         // Every server reports its version. Without one, only what the oldest servers know is sent.
         let program = release(&target.version).unwrap_or_default();
@@ -49,7 +49,7 @@ impl Features {
         }
     }
 
-    /// Those of a release.
+    /// The features of a release.
     pub fn of_release(release: Release) -> Features {
         Features {
             program: release,

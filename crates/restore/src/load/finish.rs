@@ -9,12 +9,12 @@ use headwater_point::source::all_documents;
 use headwater_point::timeseries;
 
 use super::compare::{Differences, differences};
-use super::create::{CreatePlan, compatible, index_of, never_expiring};
+use super::create::{CreatePlan, index_label, portable_index, replace_nan_expiry};
 use super::target::{code, error_code, majority};
 use super::{Load, LoadError};
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
-pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
+pub(super) async fn create_accepted_indexes<F: Future<Output = Result<(), LoadError>>>(
     collection: &Namespace,
     indexes: Vec<Document>,
     create: impl Fn(Vec<Document>) -> F,
@@ -24,7 +24,7 @@ pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
     while let Some(group @ [first, others @ ..]) = waiting.pop() {
         match create(group.to_vec()).await {
             Err(LoadError::Definition { detail, .. }) if others.is_empty() => {
-                reject(index_of(first, collection), detail)
+                reject(index_label(first, collection), detail)
             }
             // A search by halves needs few scans of the documents.
             Err(LoadError::Definition { .. }) => {
@@ -40,10 +40,10 @@ pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
 impl Load<'_> {
     /// Builds all indexes of a collection in one scan of its documents, without those that the target rejects.
     pub(super) async fn build_indexes(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
-        let is_wanted = |index: &&Document| !self.progress.is_left_out(&index_of(index, &item.to));
+        let is_wanted = |index: &&Document| !self.progress.is_left_out(&index_label(index, &item.to));
         let indexes = plan.indexes.iter().filter(is_wanted).cloned().collect();
         let create = |group| self.create_indexes(&item.to, &plan.name.coll, group);
-        all_but_rejected(&item.to, indexes, create, |what, reason| {
+        create_accepted_indexes(&item.to, indexes, create, |what, reason| {
             self.progress.leave_out(what, reason)
         })
         .await
@@ -108,11 +108,11 @@ impl Load<'_> {
         let mut missing = Vec::new();
         // The options of a clustered collection define that index.
         for stored in data.indexes.iter().filter(|index| !index.contains_key("clustered")) {
-            let name = index_of(stored, to);
+            let name = index_label(stored, to);
             match found.iter().position(|index| index.get("name") == stored.get("name")) {
                 Some(position) => {
-                    let mut wanted = self.features.index(compatible(stored));
-                    never_expiring(&mut wanted);
+                    let mut wanted = self.features.index(portable_index(stored));
+                    replace_nan_expiry(&mut wanted);
                     // An index with further options is another index.
                     let Differences { changed, added } = differences(&wanted, &found.remove(position));
                     self.report_changes(&name, &[changed, added].concat());
@@ -134,7 +134,7 @@ impl Load<'_> {
         for index in found.iter().filter(|index| !is_given_by_server(index)) {
             self.progress.add_warning(format!(
                 "{} is not from the backup: another client created it",
-                index_of(index, to)
+                index_label(index, to)
             ));
         }
 

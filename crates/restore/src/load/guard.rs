@@ -38,7 +38,7 @@ impl Target {
         self
     }
 
-    pub(super) async fn admitted(&self, db: &str, mut command: RawDocumentBuf) -> Result<RawDocumentBuf, Error> {
+    pub(super) async fn pass_guard(&self, db: &str, mut command: RawDocumentBuf) -> Result<RawDocumentBuf, Error> {
         if let Some(guard) = &self.guard
             && command.get_document("writeConcern").is_ok()
         {

@@ -88,12 +88,12 @@ impl Outcomes {
 
         let lists = by_state
             .iter()
-            .map(|(state, names)| format!("{}: {}", state.text(), listed(names)));
+            .map(|(state, names)| format!("{}: {}", state.text(), list_names(names)));
         format!("At the target, {}", lists.collect::<Vec<_>>().join("; "))
     }
 }
 
-fn listed(names: &[&Namespace]) -> String {
+fn list_names(names: &[&Namespace]) -> String {
     let mut bytes = 0;
     let fitting = names.iter().map(ToString::to_string).take_while(|name| {
         bytes += name.len() + 2;

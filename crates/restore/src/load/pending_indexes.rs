@@ -60,7 +60,7 @@ pub async fn build_indexes(
                 .map_err(|error| target.definition_error(&format!("createIndexes of {to}"), &error))
         };
         let reject = |what, reason| left_out.push(format!("{what}: {reason}"));
-        super::finish::all_but_rejected(to, plan.indexes, create, reject).await?;
+        super::finish::create_accepted_indexes(to, plan.indexes, create, reject).await?;
     }
     Ok(left_out)
 }

@@ -15,7 +15,7 @@ use super::{Cursor, LoadError, Settings, Target, rights, server_settings};
 
 /// What a plan shows about the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PredictedError {
+pub struct Preflight {
     /// Collections that would be replaced at the target.
     pub dropped: Vec<Namespace>,
     /// What could not be checked, for people.
@@ -34,7 +34,7 @@ pub async fn predict_errors(
     chosen: &Chosen,
     target: &Target,
     settings: &Settings,
-) -> Result<PredictedError, LoadError> {
+) -> Result<Preflight, LoadError> {
     let cursor = Cursor::default();
     let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
     let schedule = schedule(chosen, &survey, settings, &cursor);
@@ -52,12 +52,12 @@ pub async fn predict_errors(
 
     let endangered = Endangered::at(target, &survey, chosen, settings).await?;
     let (search_indexes, search_remarks) = wanted(&endangered.indexes, chosen);
-    let mut prediction = PredictedError {
+    let mut prediction = Preflight {
         dropped: survey.taken(chosen),
         remarks: [schedule.warnings, search_remarks].concat(),
         unchecked: Vec::from_iter(endangered.doubt()),
         search_indexes,
-        ..PredictedError::default()
+        ..Preflight::default()
     };
     prediction.remarks.extend(
         survey
@@ -88,7 +88,7 @@ pub async fn predict_errors(
 async fn check_database_case(
     target: &Target,
     wanted: &BTreeSet<&str>,
-    prediction: &mut PredictedError,
+    prediction: &mut Preflight,
 ) -> Result<(), LoadError> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
     let Some(reply) = target.ask("admin", &list).await? else {

@@ -147,6 +147,7 @@ impl Survey {
     }
 }
 
+/// See [`Survey::stale_state`].
 fn stale_state(chosen: &Chosen, at_target: &BTreeSet<Namespace>) -> BTreeSet<Namespace> {
     let mut stale: BTreeSet<Namespace> = chosen.items.iter().flat_map(Item::state_collections).collect();
     stale.retain(|name| at_target.contains(name));
@@ -180,7 +181,7 @@ fn check_target(about: &TargetInfo, needed: &str, chosen: &Chosen, settings: &Se
 
     // With `keep_uuids` the target will become a member of a new cluster, and after an interruption it may be one already.
     if !settings.keep_uuids
-        && let Some(member) = cluster_member(about)
+        && let Some(member) = describe_cluster_role(about)
     {
         return Some(format!(
             "it is {member}, which only a mongos may write to; specify a separate replica set, create a new cluster \
@@ -254,7 +255,7 @@ pub(crate) fn too_old(version: &str, needed: Release) -> Option<String> {
 pub(crate) const THROUGH_A_MONGOS: &str =
     "restore through a mongos: headwater restore … --to-archive - | mongorestore --archive --uri MONGOS";
 
-fn cluster_member(about: &TargetInfo) -> Option<String> {
+fn describe_cluster_role(about: &TargetInfo) -> Option<String> {
     match &about.shard {
         _ if about.config_server => Some("a config server of a sharded cluster".to_owned()),
         Some(name) if name.is_empty() => Some("a shard of a cluster".to_owned()),

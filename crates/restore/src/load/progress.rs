@@ -10,9 +10,9 @@ use super::cursor::ReadBack;
 use super::{Cursor, LoadError, Observer, Stage, Step};
 
 /// The least time between two saves of the cursor within a step.
-const INTERVAL: Duration = Duration::from_secs(2);
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// If the cursor was saved this recently, this process still owns the restore, and need not save it again to find out.
-const RECENT: Duration = Duration::from_secs(1);
+const OWNERSHIP_VALID_FOR: Duration = Duration::from_secs(1);
 
 pub(super) struct ProgressStore<'a> {
     state: Mutex<State>,
@@ -70,6 +70,7 @@ impl<'a> ProgressStore<'a> {
 
     /// Whether the target rejected options of a collection.
     pub fn lacks_options(&self, to: &Namespace) -> bool {
+        // Omissions have only their texts as keys: `validator of db.a` for an option, and `index x_1 of db.a` for an index.
         let state = self.state.lock();
         let suffix = format!(" of {to}");
         let mut omissions = state.cursor.left_out().keys();
@@ -95,7 +96,7 @@ impl<'a> ProgressStore<'a> {
     pub async fn advance(&self, to: &Namespace, stage: Stage) -> Result<(), LoadError> {
         self.state.lock().cursor.set(to, stage);
         self.report();
-        let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= INTERVAL);
+        let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= SAVE_INTERVAL);
         if due { self.persist().await } else { Ok(()) }
     }
 
@@ -109,7 +110,7 @@ impl<'a> ProgressStore<'a> {
 
     /// Saves the cursor unless that was done just now. Fails if another process owns the restore by now.
     pub async fn confirm_ownership(&self) -> Result<(), LoadError> {
-        if self.last_saved.lock().await.elapsed() < RECENT {
+        if self.last_saved.lock().await.elapsed() < OWNERSHIP_VALID_FOR {
             return Ok(());
         }
         self.persist().await

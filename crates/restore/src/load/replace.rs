@@ -9,7 +9,7 @@ use headwater_point::naming::{Item, Kind};
 
 use super::create::{self, CreatePlan};
 use super::create_items::{NO_COLLECTION, already_exists};
-use super::schedule::aside;
+use super::schedule::temporary_name;
 use super::target::{ExistingItem, majority};
 use super::{Load, LoadError, Stage, Step, rights};
 
@@ -113,7 +113,7 @@ impl Load<'_> {
     }
 
     /// Like [`Load::replace`], for a collection that is replaced together with the others of `group`, or not at all.
-    pub(super) async fn replace_with(
+    pub(super) async fn replace_in_group(
         &self,
         item: &Item,
         plan: &CreatePlan,
@@ -131,7 +131,7 @@ impl Load<'_> {
         self.replace(item, plan).await
     }
 
-    /// Rehearses collections that belong together. Returns whether all of them can be delivered, so that the old ones may go.
+    /// Runs [`Load::rehearse`] for a group. Returns whether all of them can be delivered, so that the old ones may go.
     pub(super) async fn rehearse_all(&self, group: &[usize]) -> Result<bool, LoadError> {
         self.for_each_item(group, Step::Documents, |item, plan| self.rehearse(item, plan))
             .await?;
@@ -159,11 +159,11 @@ impl Load<'_> {
             while !rows.next_batch().await?.is_empty() {}
         }
 
-        let mut trial = create::making(item, &aside(&item.to), self.features);
+        let mut trial = create::making(item, &temporary_name(&item.to), self.features);
         if item.is_view_on_buckets()
             && let Some(create) = &mut trial.create
         {
-            // A trial on the buckets would stay behind, unlisted, wherever the server rejects the `collMod` that detaches it.
+            // The trial view must not read the buckets, or it might not be possible to drop it again; see `prepare_drop`.
             create.insert("viewOn", NO_COLLECTION);
         }
         match self.create(&item.to, &trial).await {

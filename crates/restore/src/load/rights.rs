@@ -61,7 +61,7 @@ impl Rights {
             .is_none_or(|all| all.iter().any(|privilege| fits(privilege) && grants(privilege)))
     }
 
-    /// The actions that the user lacks to create an item by `aside`, and to rename it over its own name.
+    /// The actions that the user lacks to create an item under the temporary name of `aside`, and to rename it to its own.
     pub fn lacks_to_replace(&self, item: &Item, aside: &CreatePlan) -> BTreeSet<&'static str> {
         let names = [item.data_of(&aside.name), item.to_data()];
         let to_rename = names
@@ -166,11 +166,11 @@ fn covers(given: &Document, resource: &Resource) -> bool {
         Resource::Accounts(db) => in_db(db) && matches("collection", ""),
         Resource::Collection(Namespace { db, coll }) => {
             let is_named = given.get_str("collection").is_ok_and(|given| given == coll);
-            let is_among = match coll.strip_prefix(BUCKETS) {
+            let matches_pattern = match coll.strip_prefix(BUCKETS) {
                 Some(series) => matches("system_buckets", series),
                 None => !coll.starts_with("system.") && matches("collection", coll),
             };
-            in_db(db) && (is_named || is_among)
+            in_db(db) && (is_named || matches_pattern)
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! With `drop`, a collection is built under a temporary name and then renamed over the old one. All collections form one
 //! *round*, so that they are replaced within moments of each other. There are more rounds if the disk may not hold all of them
-//! twice, and one for each collection that must be dropped first, with its parts.
+//! twice, and one for each collection that must be dropped first, with its *group*: the collections that are useless without each
+//! other, such as the two of a GridFS bucket, or an encrypted collection and its state collections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +38,17 @@ pub(super) struct Schedule<'a> {
     pub warnings: Vec<String>,
 }
 
+/// Collections that are loaded in one round, beside the old ones.
+#[derive(Default)]
+struct SafeGroup {
+    /// The bytes that the disk holds twice until the old collections are gone.
+    doubled_bytes: u64,
+    /// Indexes into [`Schedule::items`].
+    members: Vec<usize>,
+}
+
 /// The temporary name of a collection. It is the same in every restore, so that the next one removes what a cancelled one left.
-pub(super) fn aside(to: &Namespace) -> Namespace {
+pub(super) fn temporary_name(to: &Namespace) -> Namespace {
     // Servers reject `.system.` anywhere within a name.
     let coll = if to.to_string().len() <= READABLE_BYTES && !to.coll.starts_with("system.") {
         to.coll.clone()
@@ -62,7 +72,7 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
     for (index, item) in chosen.items.iter().enumerate() {
         let is_replacement = replaces && is_user_collection(item);
         let obstacle = if is_replacement {
-            obstacle(item, survey, settings)
+            rename_obstacle(item, survey, settings)
         } else {
             None
         };
@@ -70,7 +80,11 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         let is_aside = cursor
             .is_aside(&item.to)
             .unwrap_or(is_replacement && obstacle.is_none());
-        let name = if is_aside { aside(&item.to) } else { item.to.clone() };
+        let name = if is_aside {
+            temporary_name(&item.to)
+        } else {
+            item.to.clone()
+        };
         items.push((item, making(item, &name, survey.features)));
 
         let is_untouched = cursor.stage(&item.to).is_none_or(|stage| *stage == Stage::Claimed);
@@ -90,27 +104,27 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         risky_groups.entry(group_of(index)).or_default().push(index);
     }
 
-    // Each of the other groups, with the bytes that the disk holds twice until the old collections are gone.
-    let mut safe_groups: BTreeMap<&Namespace, (u64, Vec<usize>)> = BTreeMap::new();
+    // A collection that could be replaced safely still goes with its group, if another member of that must be dropped first.
+    let mut safe_groups: BTreeMap<&Namespace, SafeGroup> = BTreeMap::new();
     for index in safe {
         if let Some(group) = risky_groups.get_mut(group_of(index)) {
             group.push(index);
             continue;
         }
         let item = &chosen.items[index];
-        let (doubled_bytes, members) = safe_groups.entry(group_of(index)).or_default();
+        let group = safe_groups.entry(group_of(index)).or_default();
         if replaces
             && survey.has(item)
             && let Some(data) = &item.data
         {
-            *doubled_bytes += data.bytes;
+            group.doubled_bytes += data.bytes;
         }
-        members.push(index);
+        group.members.push(index);
     }
 
     let largest = safe_groups
         .iter()
-        .map(|(name, (doubled_bytes, _))| (*doubled_bytes, *name))
+        .map(|(name, group)| (group.doubled_bytes, *name))
         .max();
     let mut warnings = Vec::from_iter(space_warning(chosen.bytes(), largest, survey.free_bytes));
     warnings.extend(dropped_first.iter().map(|(reason, names)| {
@@ -141,24 +155,26 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
 }
 
 /// Why a collection cannot be built under a temporary name.
-fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String> {
+fn rename_obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String> {
     let features = survey.features;
     let to = &item.to;
     let is_series = item.kind == Kind::TimeSeries;
-    // The old collection counts too, and shows by its state collection that it is encrypted.
+    // Servers *guard* the renames of time series and encrypted collections. The old collection counts too, and shows by its state
+    // collection that it is encrypted.
     let state = Role::State("esc").of(to);
     let is_guarded =
         is_series || item.is_encrypted() || to.encrypted_owner().is_some() || survey.names.contains(&state);
-    let is_fixed = is_guarded && !features.renames_guarded() || is_series && features.stores_series_under_own_name();
+    let cannot_rename =
+        (is_guarded && !features.renames_guarded()) || (is_series && features.stores_series_under_own_name());
 
     let fix = if !settings.sets_aside {
         "finish the upgrade of the daemons".to_owned()
-    } else if is_fixed || to.coll.starts_with("system.") {
+    } else if cannot_rename || to.coll.starts_with("system.") {
         return Some("the target cannot rename such a collection".to_owned());
     } else if is_guarded && !survey.rights.may_rename_guarded() {
         return Some(advice::guarded_rename(survey.about.provider));
     } else {
-        let plan = making(item, &aside(to), features);
+        let plan = making(item, &temporary_name(to), features);
         let lacking = Vec::from_iter(survey.rights.lacks_to_replace(item, &plan));
         if lacking.is_empty() {
             return None;
@@ -168,6 +184,7 @@ fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String>
     Some(format!("to prevent that, {fix}"))
 }
 
+/// See [`Schedule::groups`].
 fn groups(chosen: &Chosen) -> BTreeMap<Namespace, Namespace> {
     let names: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
     let mut groups = BTreeMap::new();
@@ -185,36 +202,36 @@ fn groups(chosen: &Chosen) -> BTreeMap<Namespace, Namespace> {
     groups
 }
 
-/// Packs groups into rounds. Each group comes with the bytes that exist twice until its round ends.
-fn pack_rounds(groups: impl Iterator<Item = (u64, Vec<usize>)>, free_bytes: u64) -> Vec<Round> {
-    let mut rounds: Vec<(u64, Vec<usize>)> = Vec::new();
-    for (bytes, members) in groups {
-        match rounds
-            .last_mut()
-            .filter(|(used, _)| bytes == 0 || used.saturating_add(bytes) <= free_bytes)
-        {
-            Some((used, round)) => {
-                *used += bytes;
-                round.extend(members);
+/// Packs groups into rounds in their order, and begins a new round when the next group would not fit into `free_bytes`.
+fn pack_rounds(groups: impl Iterator<Item = SafeGroup>, free_bytes: u64) -> Vec<Round> {
+    let mut rounds: Vec<SafeGroup> = Vec::new();
+    for group in groups {
+        let bytes = group.doubled_bytes;
+        match rounds.last_mut() {
+            Some(round) if bytes == 0 || round.doubled_bytes.saturating_add(bytes) <= free_bytes => {
+                round.doubled_bytes += bytes;
+                round.members.extend(group.members);
             }
-            None => rounds.push((bytes, members)),
+            _ => rounds.push(group),
         }
     }
-    rounds.into_iter().map(|(_, round)| Round::Safe(round)).collect()
+    rounds.into_iter().map(|round| Round::Safe(round.members)).collect()
 }
 
 /// A warning if the disk may be too small. Nobody knows how well the data compress, so this stops no load.
 fn space_warning(bytes: u64, largest: Option<(u64, &Namespace)>, free_bytes: Option<u64>) -> Option<String> {
     let free = free_bytes.filter(|free| bytes > *free)?;
-    let has = format!("the target's disk has {} free", readable::bytes(free));
+    let free_space = format!("the target's disk has {} free", readable::bytes(free));
     Some(match largest.filter(|(doubled_bytes, _)| *doubled_bytes > 0) {
         Some((doubled_bytes, name)) if doubled_bytes > free => format!(
-            "{has}, and {name} takes {} before compression beside the old one: add space, or drop it first",
+            "{free_space}, and {name} takes {} before compression beside the old one: add space, or drop it first",
             readable::bytes(doubled_bytes)
         ),
-        Some(_) => format!("{has}, so the collections are replaced a few at a time: add space to replace all at once"),
+        Some(_) => {
+            format!("{free_space}, so the collections are replaced a few at a time: add space to replace all at once")
+        }
         None => format!(
-            "{has}, and the data take {} before compression: add space",
+            "{free_space}, and the data take {} before compression: add space",
             readable::bytes(bytes)
         ),
     })
@@ -286,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_temporary_name_fits_whatever_the_length_of_its_own() {
-        let name = |length| aside(&Namespace::new("d".repeat(63), "c".repeat(length)));
+        let name = |length| temporary_name(&Namespace::new("d".repeat(63), "c".repeat(length)));
         assert!((1..=191).all(|length| name(length).to_string().len() + headwater_point::naming::BUCKETS.len() <= 255));
         assert_ne!(name(190), name(191));
     }

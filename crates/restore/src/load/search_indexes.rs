@@ -21,7 +21,7 @@ use crate::load::error::list_some;
 /// The states of a listed index from which it does not become queryable.
 const DEAD: [&str; 3] = ["DOES_NOT_EXIST", "DELETING", "FAILED"];
 /// Pause between two looks at an index that is being deleted.
-const DELETION_EVERY: Duration = Duration::from_secs(1);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The search indexes that replacing collections would delete at a target.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Endangered {
                 let is_affected = |name: &Namespace| kind == "view" || replaced.contains(name);
 
                 for name in names.filter(|name| is_affected(name) && !name.coll.starts_with("system.")) {
-                    let rows = match list_of(target, &name).await? {
+                    let rows = match list_search_indexes(target, &name).await? {
                         Listing::Rows(rows) => rows,
                         Listing::NoMongot => return Ok(Endangered::default()),
                         Listing::Silent => {
@@ -115,7 +115,7 @@ enum Presence {
 
 impl Presence {
     async fn of(index: &SearchIndex, target: &Target) -> Result<Presence, LoadError> {
-        let Listing::Rows(rows) = list_of(target, &index.on).await? else {
+        let Listing::Rows(rows) = list_search_indexes(target, &index.on).await? else {
             return Ok(Presence::Unknown);
         };
 
@@ -130,7 +130,7 @@ impl Presence {
     }
 }
 
-async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError> {
+async fn list_search_indexes(target: &Target, name: &Namespace) -> Result<Listing, LoadError> {
     let list =
         doc! { "aggregate": &name.coll, "pipeline": [{ "$listSearchIndexes": {} }], "cursor": {}, "maxTimeMS": 0 };
     let error = match target.listed(&name.db, &list).await {
@@ -196,7 +196,7 @@ async fn recreate(target: &Target, index: &SearchIndex) -> Result<Option<String>
         if Instant::now() > deadline {
             return Ok(Some(format!("{TAKEN}, and is still being deleted")));
         }
-        tokio::time::sleep(DELETION_EVERY).await;
+        tokio::time::sleep(DELETION_POLL_INTERVAL).await;
     }
     create(target, index).await
 }
@@ -253,11 +253,22 @@ impl SearchIndexes {
 }
 
 impl Load<'_> {
-    /// Creates the search indexes of the collections that are in place. Those of other names wait for `is_last`.
-    pub(super) async fn search_indexes(&self, indexes: &mut SearchIndexes, is_last: bool) -> Result<(), LoadError> {
-        let is_due =
-            |index: &mut SearchIndex| is_last || matches!(self.progress.stage(&index.on), Some(Stage::Done { .. }));
-        for index in Vec::from_iter(indexes.waiting.extract_if(.., is_due)) {
+    /// Creates the search indexes of the collections that are in place by now.
+    pub(super) async fn create_ready_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
+        let is_ready = |index: &mut SearchIndex| matches!(self.progress.stage(&index.on), Some(Stage::Done { .. }));
+        let ready = Vec::from_iter(indexes.waiting.extract_if(.., is_ready));
+        self.create_search_indexes(ready, indexes).await
+    }
+
+    /// Creates the remaining search indexes, such as those of views, and checks that the target lists all.
+    pub(super) async fn finish_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
+        let remaining = std::mem::take(&mut indexes.waiting);
+        self.create_search_indexes(remaining, indexes).await?;
+        self.look_up_search_indexes(indexes).await
+    }
+
+    async fn create_search_indexes(&self, due: Vec<SearchIndex>, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
+        for index in due {
             let rejection = if self.is_new_collection(&index.on) {
                 recreate(self.target, &index).await?
             } else {
@@ -267,10 +278,6 @@ impl Load<'_> {
                 Some(reason) => indexes.leave_out(&index, reason),
                 None => indexes.accepted.push(index),
             }
-        }
-
-        if is_last {
-            self.look_up_search_indexes(indexes).await?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Se
             let shapes = row.get_array("settingsArray").into_iter().flatten();
             shapes
                 .filter_map(Bson::as_document)
-                .filter_map(|shape| of_query_shape(shape, queries))
+                .filter_map(|shape| query_shape_setting(shape, queries))
                 .collect()
         }
         (PARAMETERS, _) => {
@@ -60,7 +60,7 @@ fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Se
     }
 }
 
-fn of_query_shape(shape: &Document, queries: &[Document]) -> Option<Setting> {
+fn query_shape_setting(shape: &Document, queries: &[Document]) -> Option<Setting> {
     let hash = shape.get("queryShapeHash")?;
     // Another version may compute another hash of the same query.
     let query_row = queries.iter().find(|row| row.get("_id") == Some(hash));
@@ -126,7 +126,7 @@ pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Do
         .collect()
 }
 
-async fn of_item(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, SourceError> {
+async fn read_settings(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, SourceError> {
     let queries = rows(source, &Namespace::new("config", QUERY_SHAPES)).await?;
     let rows = rows(source, &item.from).await?;
     Ok(rows
@@ -142,7 +142,7 @@ pub(super) async fn needed_rights(
 ) -> Result<Vec<(&'static str, Resource)>, SourceError> {
     let mut needed = Vec::new();
     for item in chosen.items.iter().filter(|item| item.kind == Kind::Settings) {
-        let actions = of_item(source, item)
+        let actions = read_settings(source, item)
             .await?
             .into_iter()
             .filter_map(|setting| setting.action);
@@ -152,7 +152,7 @@ pub(super) async fn needed_rights(
 }
 
 /// Sends a command. `Ok(Some)` is the reason why the target rejects it.
-async fn rejection(target: &Target, db: &str, command: &Document) -> Result<Option<String>, LoadError> {
+async fn try_setting(target: &Target, db: &str, command: &Document) -> Result<Option<String>, LoadError> {
     match target.run(db, command).await {
         Ok(reply) => Ok(first_write_error(&reply)),
         Err(LoadError::Refused { detail, .. }) => Ok(Some(detail)),
@@ -172,7 +172,7 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
 
         let command = upsert(PARAMETERS, row);
         for member in members {
-            let reason = match rejection(member, "config", &command).await {
+            let reason = match try_setting(member, "config", &command).await {
                 Err(LoadError::Unauthorized { .. }) => Some("the user lacks permission to write it".to_owned()),
                 other => other?,
             };
@@ -187,7 +187,7 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
 
 impl Load<'_> {
     /// Applies the chosen settings, without those that the target rejects.
-    pub(super) async fn server_settings(&self) -> Result<(), LoadError> {
+    pub(super) async fn restore_settings(&self) -> Result<(), LoadError> {
         let set = Acknowledgers {
             members: self.survey.about.hosts.len(),
             modes: None,
@@ -195,10 +195,10 @@ impl Load<'_> {
 
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::Settings) {
             let mut documents = 0;
-            for Setting { what, command, action } in of_item(self.source, item).await? {
+            for Setting { what, command, action } in read_settings(self.source, item).await? {
                 let db = if action.is_some() { "admin" } else { "config" };
                 let reason = match set.unsatisfiable(&command) {
-                    None => rejection(self.target, db, &command).await?,
+                    None => try_setting(self.target, db, &command).await?,
                     reason => reason,
                 };
                 match reason {

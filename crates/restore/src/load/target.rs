@@ -281,7 +281,7 @@ impl Target {
             shard: if sharded || !writable {
                 None
             } else {
-                self.shard(&hello).await?
+                self.shard_name(&hello).await?
             },
         })
     }
@@ -295,7 +295,7 @@ impl Target {
         }
     }
 
-    async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadError> {
+    async fn shard_name(&self, hello: &Document) -> Result<Option<String>, LoadError> {
         Ok(match self.ask("admin", &shard_identity::command()).await? {
             Some(reply) => shard_identity::name(&reply),
             // Members of clusters have this field in every answer before 7.0.
@@ -332,7 +332,7 @@ impl Target {
     /// The documents that a command lists. The driver would reject definitions with text that is not UTF-8, so they are decoded
     /// here.
     pub async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
-        self.retrying(|| self.listed_once(db, command)).await
+        self.retrying(|| self.list_once(db, command)).await
     }
 
     /// Repeats a read from its beginning after temporary errors.
@@ -349,7 +349,7 @@ impl Target {
         }
     }
 
-    async fn listed_once(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
+    async fn list_once(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
         let raw = self.documents(db, command.clone()).await?;
         let read = raw.iter().map(|document| definitions::decode(document.as_bytes()));
         read.collect::<Result<_, _>>().map_err(Error::custom)
@@ -408,12 +408,12 @@ impl Target {
     pub async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
         let mut retries = self.retries();
         loop {
-            let admitted = self.admitted(db, without_time_limit(command.clone())).await?;
+            let admitted = self.pass_guard(db, without_time_limit(command.clone())).await?;
             let mut outcome = self.send(db, admitted).await;
             if self.withholds_messages
                 && let Ok(reply) = &mut outcome
             {
-                withheld::in_reply(reply);
+                withheld::replace_messages(reply);
             }
 
             let failure = match outcome {
@@ -435,8 +435,8 @@ impl Target {
         Ok(&self.connection.get().await?.client)
     }
 
-    fn retries(&self) -> RetriedCommand<'_> {
-        RetriedCommand {
+    fn retries(&self) -> Retries<'_> {
+        Retries {
             target: self,
             pauses: if self.is_retried {
                 RETRY_PAUSES.iter()
@@ -508,14 +508,14 @@ fn without_time_limit(mut command: RawDocumentBuf) -> RawDocumentBuf {
 }
 
 /// Retries a command until it succeeds, fails permanently, or the time is up.
-struct RetriedCommand<'a> {
+struct Retries<'a> {
     target: &'a Target,
     pauses: std::slice::Iter<'static, Duration>,
     /// Whether an earlier attempt may have had an effect.
     repeated: bool,
 }
 
-impl RetriedCommand<'_> {
+impl Retries<'_> {
     /// Reports that the target answers again, if an attempt had failed.
     fn succeed<T>(&self, done: T) -> (T, bool) {
         if self.repeated {

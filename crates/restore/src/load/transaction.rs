@@ -68,7 +68,7 @@ impl Transaction {
         };
 
         if self.withholds_messages {
-            withheld::in_reply(&mut reply);
+            withheld::replace_messages(&mut reply);
         }
         Ok(reply)
     }

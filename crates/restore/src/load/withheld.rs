@@ -17,7 +17,7 @@ pub(super) fn message(error: &Error) -> Option<String> {
 }
 
 /// Replaces the messages about single documents in a reply.
-pub(super) fn in_reply(reply: &mut Document) {
+pub(super) fn replace_messages(reply: &mut Document) {
     let errors = reply.get_array_mut("writeErrors").into_iter().flatten();
     for error in errors.filter_map(Bson::as_document_mut) {
         let message = if error
@@ -45,7 +45,7 @@ mod tests {
             { "code": 11000, "errmsg": "E11000 duplicate key error dup key: { _id: \"ann\" }" },
             { "code": 50810, "errmsg": "KeyString format error: ann" },
         ] };
-        in_reply(&mut reply);
+        replace_messages(&mut reply);
 
         assert!(!reply.to_string().contains("ann"), "{reply}");
         assert_eq!(duplicates(&reply, true), Ok(2));

@@ -192,13 +192,14 @@ pub(super) fn check_target_shard(member: &Member, name: &str, resumed: bool) -> 
 }
 
 /// Why a target cannot have a feature compatibility version. A server supports none before the last major release.
-pub(super) fn too_new(member: &Member, (major, minor): Release) -> Option<String> {
+pub(super) fn too_new(member: &Member, fcv: Release) -> Option<String> {
+    let (major, minor) = fcv;
     let oldest = match release(&member.version)? {
         (5, 0) => (4, 4),
         (own, 0) => (own.saturating_sub(1), 0),
         (own, _) => (own, 0),
     };
-    if (major, minor) >= oldest {
+    if fcv >= oldest {
         return None;
     }
     Some(format!(

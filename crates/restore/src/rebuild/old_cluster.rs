@@ -30,7 +30,9 @@ impl OldCluster {
         };
 
         OldCluster {
-            config_chosen: share(of_config, |item| is_account(item) || item.to.db == "admin" && !is_shard),
+            config_chosen: share(of_config, |item| {
+                is_account(item) || (item.to.db == "admin" && !is_shard)
+            }),
             shards: shards.into_iter().map(of_shard).collect(),
             catalog,
             planned,

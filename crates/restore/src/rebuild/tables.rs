@@ -74,8 +74,8 @@ pub(crate) struct TableRows<'a> {
 #[async_trait]
 impl Rows for TableRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        let mut changed = Vec::new();
-        while changed.is_empty()
+        let mut adapted = Vec::new();
+        while adapted.is_empty()
             && let Some((held, rows)) = self.parts.last_mut()
         {
             let held = *held;
@@ -84,20 +84,20 @@ impl Rows for TableRows<'_> {
                 self.parts.pop();
             }
 
-            let takes = |name: &Namespace| match held {
+            let is_wanted = |name: &Namespace| match held {
                 Some(held) => name == held,
                 None => !self.catalog.held.contains_key(name),
             };
             let damaged = |detail: String| SourceError::malformed(&self.namespace, detail);
             for row in batch {
                 let document = definitions::decode(&row.doc).map_err(damaged)?;
-                if let Some(document) = self.adapter.changed(&self.namespace.coll, document, &takes) {
+                if let Some(document) = self.adapter.adapt(&self.namespace.coll, document, &is_wanted) {
                     let doc = definitions::encode(&document).map_err(damaged)?.into_bytes().into();
-                    changed.push(Row { doc, ..row });
+                    adapted.push(Row { doc, ..row });
                 }
             }
         }
-        Ok(changed)
+        Ok(adapted)
     }
 }
 
@@ -114,7 +114,7 @@ async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Resu
 }
 
 /// Whether the row, the chunks and the zones of a collection are taken from the tables that are being read.
-type Takes<'a> = &'a dyn Fn(&Namespace) -> bool;
+type NameFilter<'a> = &'a dyn Fn(&Namespace) -> bool;
 
 /// Adapts the documents to the new cluster.
 pub(crate) struct TableAdapter {
@@ -189,14 +189,14 @@ impl TableAdapter {
     }
 
     /// The document for the new cluster; `None` to leave it out.
-    fn changed(&self, table: &str, mut document: Document, takes: Takes<'_>) -> Option<Document> {
+    fn adapt(&self, table: &str, mut document: Document, is_wanted: NameFilter<'_>) -> Option<Document> {
         match table {
             "shards" => {
                 let host = document.get_str("_id").ok().and_then(|shard| self.hosts.get(shard))?;
                 document.insert("host", host);
                 Some(document)
             }
-            "collections" => self.collection(document, takes),
+            "collections" => self.adapt_collection_row(document, is_wanted),
             // Servers from 7.0 on split chunks only when they move them, and their validator rejects the old setting.
             "settings" if self.release >= (7, 0) && document.get_str("_id").is_ok_and(|id| id == "autosplit") => None,
             "settings" => match self.shards.iter().find_map(|set| set.unsatisfiable(&document)) {
@@ -211,14 +211,14 @@ impl TableAdapter {
                 let named = document.get_str("ns").ok().and_then(Namespace::parse);
                 let named = named.filter(|name| name.db != "config" && !is_copy_of_resharding(name));
                 let name = uuid_in(&document).map_or(named.as_ref(), |uuid| self.rows.get(&uuid))?;
-                takes(name).then_some(document)
+                is_wanted(name).then_some(document)
             }
             _ => Some(document),
         }
     }
 
-    fn collection(&self, mut document: Document, takes: Takes<'_>) -> Option<Document> {
-        let name = self.rows.get(&uuid_in(&document)?).filter(|name| takes(name))?;
+    fn adapt_collection_row(&self, mut document: Document, is_wanted: NameFilter<'_>) -> Option<Document> {
+        let name = self.rows.get(&uuid_in(&document)?).filter(|name| is_wanted(name))?;
         if document.get_str("_id").ok()? != name.to_string() {
             return None;
         }
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn tables_get_new_hosts_and_lose_what_servers_recreate() {
-        let takes = |name: &Namespace| name.coll != "held";
+        let is_wanted = |name: &Namespace| name.coll != "held";
         let mut adapter = TableAdapter {
             hosts: [("sh0".to_owned(), "rs/new:1".to_owned())].into(),
             release: (6, 0),
@@ -309,7 +309,7 @@ mod tests {
                 Some(doc! { "_id": "balancer", "mode": "off" }),
             ),
         ] {
-            assert_eq!(adapter.changed(table, from.clone(), &takes), to, "{table} {from}");
+            assert_eq!(adapter.adapt(table, from.clone(), &is_wanted), to, "{table} {from}");
         }
         assert_eq!(adapter.warnings().len(), 1, "{:?}", adapter.remarks);
         for (w, is_kept) in [
@@ -320,17 +320,17 @@ mod tests {
         ] {
             let w: bson::Bson = w;
             let row = doc! { "_id": "ReadWriteConcernDefaults", "defaultWriteConcern": { "w": w } };
-            assert_eq!(adapter.changed("settings", row, &takes).is_some(), is_kept);
+            assert_eq!(adapter.adapt("settings", row, &is_wanted).is_some(), is_kept);
         }
         assert_eq!(adapter.left_out().len(), 2);
         let autosplit = doc! { "_id": "autosplit", "enabled": false };
         assert_eq!(
-            adapter.changed("settings", autosplit.clone(), &takes),
+            adapter.adapt("settings", autosplit.clone(), &is_wanted),
             Some(autosplit.clone())
         );
         adapter.release = (7, 0);
-        assert_eq!(adapter.changed("settings", autosplit, &takes), None);
+        assert_eq!(adapter.adapt("settings", autosplit, &is_wanted), None);
         let balancer = doc! { "_id": "balancer", "mode": "off" };
-        assert_eq!(adapter.changed("settings", balancer.clone(), &takes), Some(balancer));
+        assert_eq!(adapter.adapt("settings", balancer.clone(), &is_wanted), Some(balancer));
     }
 }
