@@ -11,7 +11,7 @@ use crate::source::{Source, SourceError, all_documents};
 /// Whether a document of an item is restored. Of the version documents, only the schema version of users is. Of users and roles,
 /// those in its scope are.
 pub fn should_restore(item: &Item, document: &[u8]) -> bool {
-    let field = |name: &str| text(document, name);
+    let field = |name: &str| string_field(document, name);
     match (&item.kind, &item.scope) {
         (Kind::AuthSchema, _) => field("_id") == "authSchema",
         (Kind::Roles, Some(scope)) if scope.roles.contains(field("_id")) => true,
@@ -20,7 +20,7 @@ pub fn should_restore(item: &Item, document: &[u8]) -> bool {
     }
 }
 
-fn text<'a>(document: &'a [u8], name: &str) -> &'a str {
+fn string_field<'a>(document: &'a [u8], name: &str) -> &'a str {
     let document = RawDocument::from_bytes(document).ok();
     document
         .and_then(|document| document.get_str(name).ok())
@@ -35,13 +35,13 @@ fn roles_of(account: &[u8]) -> Vec<String> {
         .flatten()
         .flatten()
         .filter_map(|role| role.as_document());
-    let id = |role: &[u8]| format!("{}.{}", text(role, "db"), text(role, "role"));
+    let id = |role: &[u8]| format!("{}.{}", string_field(role, "db"), string_field(role, "role"));
     roles.map(|role| id(role.as_bytes())).collect()
 }
 
 /// The `_id`s of the roles that some accounts have or inherit. `roles` are all that users have defined.
 fn needed_roles<'a>(accounts: impl Iterator<Item = &'a Bytes>, roles: &[&Bytes]) -> BTreeSet<String> {
-    let by_id: BTreeMap<&str, &Bytes> = roles.iter().map(|role| (text(role, "_id"), *role)).collect();
+    let by_id: BTreeMap<&str, &Bytes> = roles.iter().map(|role| (string_field(role, "_id"), *role)).collect();
     let mut waiting: Vec<String> = accounts.flat_map(|account| roles_of(account)).collect();
     let mut needed = BTreeSet::new();
     while let Some(id) = waiting.pop() {
@@ -91,8 +91,8 @@ pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sou
         let item = &chosen.items[*item_index];
         if should_restore(item, account) {
             let kind = if item.kind == Kind::Users { "user" } else { "role" };
-            accounts.push(format!("{kind} {}", text(account, "_id")));
-            databases.insert(text(account, "db").to_owned());
+            accounts.push(format!("{kind} {}", string_field(account, "_id")));
+            databases.insert(string_field(account, "db").to_owned());
         } else {
             left_out += 1;
         }
@@ -103,7 +103,10 @@ pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sou
             "accounts of other databases are left out ({left_out}); --all-users restores them too"
         ));
     }
-    for (from, to) in renamed(chosen).iter().filter(|(from, _)| databases.contains(*from)) {
+    for (from, to) in renamed_databases(chosen)
+        .iter()
+        .filter(|(from, _)| databases.contains(*from))
+    {
         let remark = format!(
             "the users and roles of {from} keep their names and their privileges on {from}; grant them privileges on \
              {to}"
@@ -117,7 +120,7 @@ pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sou
 }
 
 /// Databases that are restored under another name.
-fn renamed(chosen: &Chosen) -> BTreeMap<String, String> {
+fn renamed_databases(chosen: &Chosen) -> BTreeMap<String, String> {
     let items = chosen.items.iter().filter(|item| item.from.db != item.to.db);
     items.map(|item| (item.from.db.clone(), item.to.db.clone())).collect()
 }

@@ -265,7 +265,7 @@ async fn materialize_unboxed(
     }
 
     let source_version = image.source_version.clone();
-    let at = image.applied;
+    let image_at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
     let is_counted = matches!(extent, Extent::Everything | Extent::Only(_));
 
@@ -280,9 +280,9 @@ async fn materialize_unboxed(
         }
         Extent::Definitions => {
             if let Some(oplog) = oplog
-                && at.ts < until
+                && image_at.ts < until
             {
-                skips = select(oplog, at, until, &BTreeSet::new()).await?.skips;
+                skips = select(oplog, image_at, until, &BTreeSet::new()).await?.skips;
             }
             let mut head = Head::open(blocks.clone(), image).await?;
             head.follow_only(BTreeSet::new());
@@ -301,21 +301,25 @@ async fn materialize_unboxed(
         }
     };
 
-    if at.ts < until {
-        let oplog = oplog.ok_or(MaterializeError::OplogEnds { tip: at.ts, until })?;
-        let tip = oplog.range().map_or(at.ts, |(_, tip)| tip.ts);
+    if image_at.ts < until {
+        let oplog = oplog.ok_or(MaterializeError::OplogEnds {
+            tip: image_at.ts,
+            until,
+        })?;
+        let tip = oplog.range().map_or(image_at.ts, |(_, tip)| tip.ts);
         if tip < until {
             return Err(MaterializeError::OplogEnds { tip, until });
         }
-        apply(&mut head, oplog.read(at).skipping(skips), until).await?;
+        apply(&mut head, oplog.read(image_at).skipping(skips), until).await?;
     }
 
     let undecided = match (prepared, oplog) {
-        (Prepared::AtCommitTime, Some(oplog)) => decide(&mut head, oplog, until).await?,
+        (Prepared::AtCommitTime, Some(oplog)) => apply_prepared_transactions(&mut head, oplog, until).await?,
         (Prepared::AtCommitTime, None) => Undecided::of(&head.lookahead(until)),
         (Prepared::AtEntry, _) => None,
     };
 
+    // Remove all that capped collections hold beyond their limits, with no slack.
     head.trim_capped(0).await?;
     // A scan refers to the changes in memory until it ends. Flush them first, so that long scans hold little.
     flush_memtable(&mut head, &blocks).await?;
@@ -340,7 +344,7 @@ async fn describe_all(head: &Head, is_counted: bool) -> Result<Vec<PointInTimeCo
             Count::default()
         };
         let mut description = described(collection, count)?;
-        // Where there are thousands of collections, most have the same indexes.
+        // Where there are thousands of collections, most have the same indexes, so they share one copy.
         let key = (description.is_clustered(), collection.indexes());
         description.indexes = Arc::clone(known_indexes.entry(key).or_insert(description.indexes));
         collections.push(description);
@@ -381,7 +385,11 @@ pub async fn look_ahead(lookahead: &mut Lookahead, reader: OplogReader, until: T
 
 /// Applies the transactions that were prepared at or before `until` and have a commit timestamp up to there, wherever their
 /// commit entries are in the oplog. Returns those whose outcome is not in the stored oplog; they count as not committed.
-async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeError> {
+async fn apply_prepared_transactions(
+    head: &mut Head,
+    oplog: &Arc<OplogStore>,
+    until: Ts,
+) -> Result<Option<Undecided>, MaterializeError> {
     let mut lookahead = head.lookahead(until);
     match look_ahead(&mut lookahead, oplog.read(head.applied()), until).await {
         // A damaged or removed slice says as little about the outcome as a missing one.
@@ -406,7 +414,7 @@ async fn flush_and_compact(head: &mut Head) -> Result<(), HeadError> {
     let blocks = head.blocks();
     flush_memtable(head, &blocks).await?;
 
-    // The head is read once, which merges its layers anyway.
+    // The head is read once, which merges its layers anyway. So only the compactions that cannot wait are run.
     for job in head
         .plan_compaction_of_new_layers()
         .into_iter()
@@ -544,7 +552,7 @@ impl Source for PointInTimeData {
         };
 
         Ok(match &self.stand_in {
-            Some(stand_in) => stand_in.behind(rows, uuid, after),
+            Some(stand_in) => stand_in.wrap_rows(rows, uuid, after),
             None => rows,
         })
     }

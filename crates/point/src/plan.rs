@@ -113,7 +113,7 @@ pub struct Restorable {
 
 /// The requested instant cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}; {}", nearest(.before, .after))]
+#[error("{reason}; {}", describe_nearest(.before, .after))]
 pub struct NotRestorable {
     /// The reason.
     pub reason: Reason,
@@ -123,7 +123,7 @@ pub struct NotRestorable {
     pub after: Option<Ts>,
 }
 
-fn nearest(before: &Option<Ts>, after: &Option<Ts>) -> String {
+fn describe_nearest(before: &Option<Ts>, after: &Option<Ts>) -> String {
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
         (Some(ts), None) => format!("the nearest restorable point in time is {ts}"),
@@ -236,15 +236,14 @@ pub fn plan(
                 verbatim: false,
             })
         }
-        Wanted::Position(ts) => {
-            reaching(bases, ranges, *ts).ok_or_else(|| not_restorable(Reason::Outside(*ts), *ts, bases, ranges))
-        }
-        Wanted::WallClock { ms, found } => at_wall_clock(bases, ranges, *ms, found),
+        Wanted::Position(ts) => plan_for_position(bases, ranges, *ts)
+            .ok_or_else(|| not_restorable(Reason::Outside(*ts), *ts, bases, ranges)),
+        Wanted::WallClock { ms, found } => plan_for_wall_clock(bases, ranges, *ms, found),
     }
 }
 
 /// The plan for a position, from the best image that reaches it.
-fn reaching(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> {
+fn plan_for_position(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> {
     let base = bases
         .iter()
         .filter(|base| base.at.ts <= ts && ts <= reach(base, ranges))
@@ -263,7 +262,7 @@ fn reaching(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> 
     })
 }
 
-fn at_wall_clock(
+fn plan_for_wall_clock(
     bases: &[Base],
     ranges: &[ContiguousRange],
     ms: i64,
@@ -282,11 +281,12 @@ fn at_wall_clock(
             .filter(|base| base.incarnation == *incarnation)
             .cloned()
             .collect();
-        if let Some(plan) = reaching(&of_incarnation, ranges, boundary.last) {
+        if let Some(plan) = plan_for_position(&of_incarnation, ranges, boundary.last) {
             return Ok(plan);
         }
     }
 
+    // No image reaches that second. Tell the user whether waiting for more oplog can change that.
     let ends = found.iter().map(|(_, boundary)| boundary.last);
     let end = ends.fold(Ts::end_of_second(second), Ts::max);
     let begun = restorable(bases, ranges).iter().any(|range| range.from <= end);

@@ -26,21 +26,21 @@ pub fn seen_options(buckets: &Document) -> Document {
 pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
     if let Ok(original) = index.get_document("originalSpec") {
         // `collMod` changes these in the stored index only.
-        let mut seen = original.clone();
+        let mut translated = original.clone();
         for option in ["hidden", "expireAfterSeconds"] {
             match index.get(option) {
-                Some(value) => seen.insert(option, value),
-                None => seen.remove(option),
+                Some(value) => translated.insert(option, value),
+                None => translated.remove(option),
             };
         }
-        return Some(seen);
+        return Some(translated);
     }
 
     let meta_field = buckets.get_document("timeseries").ok()?.get_str("metaField").ok();
-    let key = seen_key(meta_field, index.get_document("key").ok()?)?;
-    let mut seen = index.clone();
-    seen.insert("key", key);
-    Some(seen)
+    let key = user_key(meta_field, index.get_document("key").ok()?)?;
+    let mut translated = index.clone();
+    translated.insert("key", key);
+    Some(translated)
 }
 
 /// The index on the buckets that servers from 6.3 on create together with a series; `None` if it has no meta field.
@@ -60,17 +60,17 @@ pub fn automatic_index(buckets: &Document) -> Option<Document> {
 /// Translates the key of an index on buckets. `meta.x` is a field of the user's meta field. A field `t` is indexed as a pair:
 /// `control.min.t, control.max.t` when ascending, the other way round when descending. A geospatial field is
 /// `data.t: "2dsphere_bucket"`.
-fn seen_key(meta_field: Option<&str>, key: &Document) -> Option<Document> {
-    let mut seen = Document::new();
+fn user_key(meta_field: Option<&str>, key: &Document) -> Option<Document> {
+    let mut translated = Document::new();
     let mut parts = key.iter();
     while let Some((name, value)) = parts.next() {
         if name == "meta" || name.starts_with("meta.") {
-            seen.insert(format!("{}{}", meta_field?, &name["meta".len()..]), value.clone());
+            translated.insert(format!("{}{}", meta_field?, &name["meta".len()..]), value.clone());
         } else if let Some(field) = name.strip_prefix("data.") {
             if value.as_str() != Some("2dsphere_bucket") {
                 return None;
             }
-            seen.insert(field, "2dsphere");
+            translated.insert(field, "2dsphere");
         } else {
             let (field, partner) = match (name.strip_prefix("control.min."), name.strip_prefix("control.max.")) {
                 (Some(field), _) => (field, format!("control.max.{field}")),
@@ -80,10 +80,10 @@ fn seen_key(meta_field: Option<&str>, key: &Document) -> Option<Document> {
             if *parts.next()?.0 != partner {
                 return None;
             }
-            seen.insert(field, value.clone());
+            translated.insert(field, value.clone());
         }
     }
-    Some(seen)
+    Some(translated)
 }
 
 #[cfg(test)]

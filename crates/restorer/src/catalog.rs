@@ -11,7 +11,7 @@ use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
 use headwater_point::materialize::PointInTimeData;
 use headwater_point::plan::Plan;
 use headwater_point::routing::Routing;
-use headwater_point::routing::catalog::{Catalog, Part, Resolved, bindings, deleted_rows};
+use headwater_point::routing::catalog::{Catalog, Part, Resolved, deleted_rows, read_positions};
 use headwater_point::routing::history::Step;
 use headwater_point::routing::operations::Operation;
 use headwater_point::source::Source;
@@ -117,7 +117,7 @@ pub async fn resolve<O: Opener>(
         let shard = Shard::open(
             opener,
             name,
-            members.behind(name, set)?,
+            members.backup_of(name, set)?,
             &routing,
             at,
             &members.config.id,
@@ -142,7 +142,7 @@ pub async fn resolve<O: Opener>(
     let mut without_history = Vec::new();
     for shard in &shards {
         for operation in &shard.operations {
-            match go_back_for(operation, &shard.set.id, &members.config.id, &mut histories).await? {
+            match extend_histories(operation, &shard.set.id, &members.config.id, &mut histories).await? {
                 Some(begin) => begun.push((operation.clone(), begin)),
                 None => without_history.push(operation),
             }
@@ -159,8 +159,9 @@ pub async fn resolve<O: Opener>(
         let Some((since, history)) = earliest.zip(histories.get(&members.config.id)) else {
             continue;
         };
-        let local = (&*shard.name, &shard.data.collections()[..], steps_of(shard, &histories));
-        for (name, before) in deleted_rows(&routing, local, &history.steps, since) {
+        let collections = shard.data.collections();
+        let shard_steps = steps_of(shard, &histories);
+        for (name, before) in deleted_rows(&routing, &shard.name, &collections, shard_steps, &history.steps, since) {
             let earlier = opener
                 .open(&members.config, &history.plan(before), Need::Config)
                 .await?;
@@ -186,7 +187,7 @@ pub async fn resolve<O: Opener>(
         doubts: Vec::new(),
     };
     for operation in without_history {
-        catalog.lacks_history_of(operation);
+        catalog.mark_missing_history(operation);
     }
 
     // Where a history went back to an older image, the restore must keep that one. A snapshot then no longer names the plans.
@@ -203,9 +204,9 @@ pub async fn resolve<O: Opener>(
     Ok(ClusterAtTime { catalog, at, plans })
 }
 
-/// Takes all histories back to the begin of an operation. `None` if that of its coordinator or of the config servers does not
-/// reach it; what another shard lacks shows as a missing part.
-async fn go_back_for(
+/// Extends all histories back to the start of an operation, and returns the position before it. `None` if the history of its
+/// coordinator or of the config servers does not reach that far; what another shard lacks shows later as a missing part.
+async fn extend_histories(
     operation: &Operation,
     coordinator: &ReplicaSetId,
     config: &ReplicaSetId,
@@ -220,7 +221,10 @@ async fn go_back_for(
 
     let mut is_known = true;
     for (id, history) in histories {
-        is_known &= history.reach(begin).await? || id != config;
+        let reaches_begin = history.extend_back_to(begin).await?;
+        if id == config && !reaches_begin {
+            is_known = false;
+        }
     }
     Ok(is_known.then_some(begin))
 }
@@ -229,7 +233,7 @@ fn steps_of<'a, D: ?Sized>(shard: &Shard<'_, D>, histories: &'a Histories) -> &'
     histories.get(&shard.set.id).map_or(&[], |history| &history.steps)
 }
 
-/// The collections of a shard without the steps that are ahead.
+/// Rule 2: opens the collections of a shard, each as it was before any step that the config servers have not committed.
 async fn parts<O: Opener>(
     shard: &Shard<'_, O::Data>,
     routing: &Routing,
@@ -238,7 +242,7 @@ async fn parts<O: Opener>(
     opener: &O,
 ) -> Result<Vec<Part<O::Data>>, RequestError> {
     let mut positions: BTreeMap<Option<Ts>, BTreeSet<CollectionUuid>> = BTreeMap::new();
-    for (uuid, at) in bindings(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
+    for (uuid, at) in read_positions(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
         positions.entry(at).or_default().insert(uuid);
     }
 

@@ -47,7 +47,8 @@ impl History {
         let (mut earlier, ranges, _) = inventory(set).await?;
         earlier.retain(|base| {
             let reach = restorable(std::slice::from_ref(base), &ranges);
-            (base.incarnation, base.is_damaged()) == (plan.incarnation(), plan.base.is_damaged())
+            base.incarnation == plan.incarnation()
+                && base.is_damaged() == plan.base.is_damaged()
                 && base.at.ts < plan.base.at.ts
                 && reach.iter().any(|range| range.to >= plan.until)
         });
@@ -65,7 +66,7 @@ impl History {
         })
     }
 
-    /// Begins one image earlier; `false` if there is none.
+    /// Adds the steps since the next older image; `false` if there is none.
     async fn go_back(&mut self) -> Result<bool, RequestError> {
         let Some(base) = self.earlier.pop() else {
             return Ok(false);
@@ -76,7 +77,7 @@ impl History {
     }
 
     /// Goes back to a position, as far as possible. Returns whether every step after it is known.
-    pub async fn reach(&mut self, since: Ts) -> Result<bool, RequestError> {
+    pub async fn extend_back_to(&mut self, since: Ts) -> Result<bool, RequestError> {
         while self.base.at.ts > since && self.go_back().await? {}
         Ok(self.base.at.ts <= since)
     }

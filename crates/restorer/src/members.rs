@@ -71,7 +71,7 @@ impl Members {
     }
 
     /// The backup behind a row of `config.shards`. The name of a shard may pass from one replica set to another.
-    pub(super) fn behind(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, RequestError> {
+    pub(super) fn backup_of(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, RequestError> {
         self.sets.get(set).ok_or_else(|| {
             refused(format!(
                 "shard {shard} was in the cluster then, and there is no backup of it; choose a point in time from \

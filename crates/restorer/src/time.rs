@@ -25,7 +25,7 @@ use crate::subject::Subject;
 
 /// How long to wait for the next entry of an idle source. Every ten seconds it checks whether to write an empty entry,
 /// and skips that if anything was written since the last check. So one comes within twenty seconds, and a little more.
-const NEXT_ENTRY: Duration = Duration::from_secs(25);
+const NEXT_ENTRY_TIMEOUT: Duration = Duration::from_secs(25);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// The position that a time means.
@@ -77,7 +77,7 @@ impl Subject {
                 of_members.extend(locate(set, &ranges, second).await?.pop());
             }
 
-            let resolved = combined(&of_members);
+            let resolved = combine_members(&of_members);
             Ok(Resolved {
                 at: resolved.at.max(Ts::end_of_second(second)),
                 ..resolved
@@ -92,16 +92,16 @@ pub(crate) async fn of_cluster(members: &Members, ms: i64) -> Result<Resolved, R
     let (config_plan, of_config) = plan_at_time(&members.config, ms).await?;
     let mut planning = Vec::new();
     for (shard, set) in shards_at(&members.config, &config_plan).await?.sets {
-        planning.push(plan_at_time(members.behind(&shard, &set)?, ms).boxed());
+        planning.push(plan_at_time(members.backup_of(&shard, &set)?, ms).boxed());
     }
 
     let of_shards = concurrently(planning).await?;
     let mut of_members = vec![of_config];
     of_members.extend(of_shards.into_iter().map(|(_, located)| located));
-    Ok(combined(&of_members))
+    Ok(combine_members(&of_members))
 }
 
-fn combined(of_members: &[Located]) -> Resolved {
+fn combine_members(of_members: &[Located]) -> Resolved {
     let boundaries = Vec::from_iter(of_members.iter().map(|located| located.boundary));
     let (at, disagreement) = clock::of_members(&boundaries);
     let member_doubt = of_members.iter().find_map(|located| located.doubt);
@@ -114,7 +114,7 @@ fn combined(of_members: &[Located]) -> Resolved {
 
 /// Chooses the image and the oplog for a time. A second is over only once a later entry is stored, so this waits for one.
 pub(crate) async fn plan_at_time(set: &ReplicaSetContext, ms: i64) -> Result<(Plan, Located), RequestError> {
-    let deadline = Instant::now() + NEXT_ENTRY;
+    let deadline = Instant::now() + NEXT_ENTRY_TIMEOUT;
     loop {
         let tip = current_tip(set).await?;
         let rejection = match plan_from_stored(set, ms).await? {
@@ -183,7 +183,8 @@ async fn locate(
     let mut all = Vec::<Located>::new();
 
     for range in ranges {
-        // A stretch whose positions are all later has the second only if they are ahead, and no earlier stretch has its end.
+        // After a clock was ahead, positions stay later than the times of their writes. So a stretch that begins after the second
+        // may still have writes of it. That is searched only if no earlier stretch has the end of the second.
         let seems_later = range.start.ts.seconds() > second;
         if seems_later && all.iter().any(|located| located.boundary.next.is_some()) {
             continue;
@@ -217,6 +218,7 @@ impl Stretch {
         let mut boundary = self.bisect(second, start).await?;
         let mut doubt = None;
 
+        // A clock that was set back may have shown the same second again.
         for back in self.steps_back() {
             if back.at > boundary.last && back.to_s <= second {
                 let after = self.bisect(second, back.at).await?;

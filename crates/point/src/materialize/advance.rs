@@ -6,11 +6,17 @@ use headwater_head::{ApplyError, Head};
 use headwater_model::Ts;
 use headwater_store::oplog_store::OplogStore;
 
-use super::{MaterializeError, PointInTimeData, Prepared, Undecided, decide, describe_all, flush_and_compact};
+use super::{
+    MaterializeError, PointInTimeData, Prepared, Undecided, apply_prepared_transactions, describe_all,
+    flush_and_compact,
+};
 
 impl PointInTimeData {
-    /// The instant `until`, or the earlier one at which the changes take `budget` bytes, with its position. The changes stay in
-    /// memory, for [`Head::tables_since`]. This instant must have the documents of all collections.
+    /// Applies the oplog to a copy of `self`, up to `until`. Stops earlier once the changes take `budget` bytes of memory.
+    /// Returns the copy and the position that it has reached. The changes stay in memory, for [`Head::tables_since`].
+    ///
+    /// `self` must have the documents of all collections. `prepared` says whether the result shows a transaction that is prepared
+    /// before that position, and whose commit entry comes after it.
     pub async fn advanced(
         &self,
         oplog: &Arc<OplogStore>,
@@ -21,10 +27,11 @@ impl PointInTimeData {
         let mut head = self.head.fork().ok_or(ApplyError::Broken)?;
         let reached = apply_within(&mut head, oplog, until, budget).await?;
         let undecided = match prepared {
-            Prepared::AtCommitTime => decide(&mut head, oplog, reached).await?,
+            Prepared::AtCommitTime => apply_prepared_transactions(&mut head, oplog, reached).await?,
             Prepared::AtEntry => None,
         };
 
+        // Remove all that capped collections hold beyond their limits, with no slack.
         head.trim_capped(0).await?;
         head.freeze();
         Ok((self.with_head(head, undecided).await?, reached))
@@ -37,8 +44,11 @@ impl PointInTimeData {
         self.with_head(head, self.undecided).await
     }
 
+    /// Wraps a fork of this head. It gets no stand-in, since that rebuilds only the instant for which it was made.
     async fn with_head(&self, head: Head, undecided: Option<Undecided>) -> Result<PointInTimeData, MaterializeError> {
-        let collections = describe_all(&head, false).await?;
+        // Counting the documents would read every block that has changed.
+        let is_counted = false;
+        let collections = describe_all(&head, is_counted).await?;
         Ok(PointInTimeData {
             head,
             collections,

@@ -36,8 +36,14 @@ async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     batch.map_err(source_error)
 }
 
-/// A range that is being decoded: its last key, its size, and its documents.
-type Decoding = (Option<DocumentKey>, u64, BoxFuture<'static, Option<Vec<Scanned>>>);
+/// A range of keys whose documents are being decoded.
+struct Decoding {
+    /// Its last key; `None` for the final range of the collection.
+    last: Option<DocumentKey>,
+    bytes: u64,
+    /// Gives `None` after an error.
+    documents: BoxFuture<'static, Option<Vec<Scanned>>>,
+}
 
 /// Decodes ranges in tasks, and returns them in their order.
 struct ParallelRanges<'a> {
@@ -49,7 +55,7 @@ struct ParallelRanges<'a> {
 impl ParallelRanges<'_> {
     /// The next range with its last key; `None` after an error.
     async fn next(&mut self) -> Option<(Vec<Scanned>, Option<DocumentKey>)> {
-        while self.decoding.iter().map(|(_, bytes, _)| bytes).sum::<u64>() < limits::DECODED_AHEAD_BYTES
+        while self.decoding.iter().map(|range| range.bytes).sum::<u64>() < limits::DECODED_AHEAD_BYTES
             && let Some(range) = self.ranges.next().await.ok()?
         {
             let last = range.last.clone();
@@ -61,10 +67,10 @@ impl ParallelRanges<'_> {
             } else {
                 spawn(self.spawn, documents).map(|ended| ended.ok()?).boxed()
             };
-            self.decoding.push_back((last, bytes, documents));
+            self.decoding.push_back(Decoding { last, bytes, documents });
         }
 
-        let (last, _, documents) = self.decoding.pop_front()?;
+        let Decoding { last, documents, .. } = self.decoding.pop_front()?;
         Some((documents.await?, last))
     }
 }
@@ -153,7 +159,7 @@ type InsertionKey = (u64, Bytes);
 pub(super) struct CappedRows<'a> {
     head: &'a Head,
     uuid: CollectionUuid,
-    last: Option<InsertionKey>,
+    last_returned: Option<InsertionKey>,
     waiting: BTreeMap<InsertionKey, Bytes>,
     /// The lost ranges that the last scan has met, and that were not reported yet.
     lost: VecDeque<SourceError>,
@@ -164,11 +170,11 @@ pub(super) struct CappedRows<'a> {
 impl<'a> CappedRows<'a> {
     /// Documents after the one with the row key `after`, or all.
     pub fn new(head: &'a Head, uuid: CollectionUuid, after: Option<Bytes>) -> Self {
-        let last = after.as_deref().and_then(insertion_key);
+        let last_returned = after.as_deref().and_then(insertion_key);
         CappedRows {
             head,
             uuid,
-            last,
+            last_returned,
             waiting: BTreeMap::new(),
             lost: VecDeque::new(),
             ended: false,
@@ -181,7 +187,7 @@ impl<'a> CappedRows<'a> {
         CappedRows { budget, ..self }
     }
 
-    /// Fills `waiting` with the oldest documents after `last` that fit into the budget.
+    /// Fills `waiting` with the oldest documents after `last_returned` that fit into the budget.
     async fn scan_once(&mut self) -> Result<(), SourceError> {
         let mut scan = self.head.scan(self.uuid, None).map_err(source_error)?;
         let mut bytes = 0;
@@ -203,7 +209,10 @@ impl<'a> CappedRows<'a> {
 
             for (key, doc, sequence) in batch {
                 let at = (sequence, key.0);
-                let was_returned = self.last.as_ref().is_some_and(|last| at <= *last);
+                let was_returned = self
+                    .last_returned
+                    .as_ref()
+                    .is_some_and(|last_returned| at <= *last_returned);
                 let is_deferred = oldest_deferred.as_ref().is_some_and(|deferred| at > *deferred);
                 if was_returned || is_deferred {
                     continue;
@@ -243,7 +252,7 @@ impl Rows for CappedRows<'_> {
                 key: [&at.0.to_be_bytes()[..], &at.1].concat().into(),
                 doc,
             });
-            self.last = Some(at);
+            self.last_returned = Some(at);
         }
         Ok(rows)
     }

@@ -21,7 +21,7 @@ pub struct StandIn {
 }
 
 impl StandIn {
-    /// Builds nothing yet.
+    /// A stand-in that calls `build` when a scan first meets damage.
     pub fn new(build: impl Fn() -> BoxFuture<'static, Rebuilt> + Send + Sync + 'static) -> StandIn {
         StandIn {
             build: Box::new(build),
@@ -40,7 +40,7 @@ impl StandIn {
     }
 
     /// The `rows` of a collection, which begin after the key `after`. From their first loss on, they come from the stand-in.
-    pub(super) fn behind<'a>(
+    pub(super) fn wrap_rows<'a>(
         &'a self,
         rows: Box<dyn Rows + 'a>,
         uuid: CollectionUuid,

@@ -61,7 +61,7 @@ pub struct Item {
     pub data: Option<PointInTimeCollection>,
     /// For users and roles: which are restored. `None` for all.
     pub scope: Option<AccountScope>,
-    /// For a state collection: the name of its encrypted collection, if the backup has that.
+    /// For a state collection of Queryable Encryption: the name of its encrypted collection, if the backup has that.
     pub owner: Option<Namespace>,
 }
 
@@ -92,7 +92,7 @@ impl Item {
         self.data_of(&self.to)
     }
 
-    /// The same, if the item had another name.
+    /// Like [`Item::to_data`], if the item had another name.
     pub fn data_of(&self, name: &Namespace) -> Namespace {
         match self.kind {
             Kind::TimeSeries => Role::Buckets.of(name),
@@ -114,7 +114,8 @@ impl Item {
     pub fn is_validated(&self) -> bool {
         // A validator that is no plain document has names that are not UTF-8, and is not empty either.
         let has_rules = |validator: &Bson| validator.as_document().is_none_or(|rules| !rules.is_empty());
-        self.kind == Kind::Collection && self.option("validator").is_some_and(has_rules) || self.is_encrypted()
+        let has_validator = self.kind == Kind::Collection && self.option("validator").is_some_and(has_rules);
+        has_validator || self.is_encrypted()
     }
 
     /// Whether it is a collection with Queryable Encryption.
@@ -196,24 +197,26 @@ pub fn choose(
     views: Vec<PointInTimeView>,
     selection: &Selection,
 ) -> Result<Chosen, NamingError> {
-    let (mut offered, mut left_out) = offered(collections, views, selection);
+    let (mut available, mut left_out) = available_items(collections, views, selection);
 
     // Accounts and settings have rules of their own, so they are taken out first.
     let is_of_accounts = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
-    let mut accounts: Vec<Item> = offered
+    let mut accounts: Vec<Item> = available
         .extract_if(.., |_, item| is_of_accounts(item))
         .map(|(_, item)| item)
         .collect();
     if !selection.allows_unmatched {
-        require_matches(selection, &offered.keys().collect::<Vec<_>>())?;
+        require_matches(selection, &available.keys().collect::<Vec<_>>())?;
     }
-    let mut settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
+    let mut settings: Vec<_> = available
+        .extract_if(.., |_, item| item.kind == Kind::Settings)
+        .collect();
 
-    let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
+    let unfinished = available.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
     let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
 
-    let mut items = choose_collections(&mut offered, selection, &mut left_out)?;
-    let mut remarks = Vec::from_iter(needs::unmet(&items, &offered));
+    let mut items = choose_collections(&mut available, selection, &mut left_out)?;
+    let mut remarks = Vec::from_iter(needs::unmet(&items, &available));
     if !selection.backed_up.is_empty() {
         remarks.insert(0, format!("{FILTERED} {}", selection.backed_up));
     }
@@ -293,15 +296,15 @@ pub fn choose(
 
 /// The selected collections and views with their new names, by their names in the backup.
 fn choose_collections(
-    offered: &mut BTreeMap<Namespace, Item>,
+    available: &mut BTreeMap<Namespace, Item>,
     selection: &Selection,
     left_out: &mut Vec<String>,
 ) -> Result<BTreeMap<Namespace, Item>, NamingError> {
-    state::mark_owners(offered);
-    state::check_patterns(selection, offered)?;
+    state::mark_owners(available);
+    state::check_patterns(selection, available)?;
 
     let mut items = BTreeMap::new();
-    for (from, item) in offered.iter() {
+    for (from, item) in available.iter() {
         // A state collection follows its owner, below.
         if item.owner.is_some() || !selection.includes(from) {
             continue;
@@ -325,7 +328,7 @@ fn choose_collections(
             },
         );
     }
-    left_out.extend(state::bring_along(&mut items, offered));
+    left_out.extend(state::bring_along(&mut items, available));
 
     for item in items.values() {
         check_target(&item.from, &item.to)?;
@@ -335,7 +338,7 @@ fn choose_collections(
 
 /// The remark for a restore without accounts; `None` if the backup has none.
 fn unrequested_accounts(accounts: &[Item], selection: &Selection) -> Option<String> {
-    let counted = |kind: Kind, noun: &str| {
+    let describe_count = |kind: Kind, noun: &str| {
         let item = accounts.iter().find(|item| item.kind == kind)?;
         match item.data.as_ref()?.documents {
             0 => None,
@@ -343,7 +346,7 @@ fn unrequested_accounts(accounts: &[Item], selection: &Selection) -> Option<Stri
             count => Some(format!("{count} {noun}s")),
         }
     };
-    let amounts = [counted(Kind::Users, "user"), counted(Kind::Roles, "role")];
+    let amounts = [describe_count(Kind::Users, "user"), describe_count(Kind::Roles, "role")];
     let amounts = Vec::from_iter(amounts.into_iter().flatten());
     if amounts.is_empty() {
         return None;
@@ -358,31 +361,31 @@ fn unrequested_accounts(accounts: &[Item], selection: &Selection) -> Option<Stri
 }
 
 /// Everything that can be restored, under its name in the backup, and the selected views that cannot.
-fn offered(
+fn available_items(
     collections: Vec<PointInTimeCollection>,
     views: Vec<PointInTimeView>,
     selection: &Selection,
 ) -> (BTreeMap<Namespace, Item>, Vec<String>) {
     let entry = |name: Namespace, kind, data| (name.clone(), Item::new(name, kind, data));
-    let stored = |collection| {
+    let entry_of_collection = |collection| {
         Some(entry(
             user_visible_name(&collection),
             kind_of(&collection)?,
             Some(collection),
         ))
     };
-    let mut offered: BTreeMap<_, _> = collections.into_iter().filter_map(stored).collect();
+    let mut available: BTreeMap<_, _> = collections.into_iter().filter_map(entry_of_collection).collect();
 
     let mut left_out = Vec::new();
     for view in views {
         let name = view.namespace.clone();
         if !view.is_of_series() {
-            offered.extend([entry(name, Kind::View(view), None)]);
-        } else if !offered.contains_key(&name) && selection.includes(&name) && !name.coll.starts_with(ASIDE) {
+            available.extend([entry(name, Kind::View(view), None)]);
+        } else if !available.contains_key(&name) && selection.includes(&name) && !name.coll.starts_with(ASIDE) {
             left_out.push(format!("{name}: its buckets are missing in the backup"));
         }
     }
-    (offered, left_out)
+    (available, left_out)
 }
 
 /// The kind of a stored collection; `None` if it is not restored.

@@ -54,16 +54,16 @@ pub fn parts(item: &Item) -> Vec<Namespace> {
 }
 
 /// Remarks about what the chosen items need, had at the source, and do not get from this restore.
-pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, offered: &BTreeMap<Namespace, Item>) -> BTreeSet<String> {
+pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, available: &BTreeMap<Namespace, Item>) -> BTreeSet<String> {
     let mut remarks = BTreeSet::new();
     for (item, stored) in chosen
         .values()
-        .filter_map(|item| Some((item, offered.get(&item.from)?)))
+        .filter_map(|item| Some((item, available.get(&item.from)?)))
     {
         let to = &item.to;
         for ((dependency, needed), (_, origin)) in needs(item).into_iter().zip(needs(stored)) {
             let fix = match chosen.get(&origin) {
-                _ if !offered.contains_key(&origin) => continue,
+                _ if !available.contains_key(&origin) => continue,
                 Some(other) if other.to == needed => continue,
                 Some(_) => format!("rename {origin} to match"),
                 None => format!("restore {origin} too, unless the target has it"),
@@ -78,7 +78,7 @@ pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, offered: &BTreeMap<Names
         }
 
         // Only the clients know which collection is the key vault.
-        if item.is_encrypted() && chosen.len() < offered.len() {
+        if item.is_encrypted() && chosen.len() < available.len() {
             remarks.insert(format!(
                 "{to} needs the keys of its encrypted fields: restore the key vault too, unless the target has it"
             ));

@@ -34,24 +34,25 @@ pub(super) fn collections(item: &Item) -> BTreeMap<&'static str, Namespace> {
     found
 }
 
-/// Sets [`Item::owner`] of the state collections. `offered` has everything under its name in the backup.
-pub(super) fn mark_owners(offered: &mut BTreeMap<Namespace, Item>) {
+/// Sets [`Item::owner`] of the state collections. `available` has everything under its name in the backup.
+pub(super) fn mark_owners(available: &mut BTreeMap<Namespace, Item>) {
     let mut owners = Vec::new();
-    for item in offered.values() {
+    for item in available.values() {
         owners.extend(collections(item).into_values().map(|state| (state, item.from.clone())));
     }
 
     for (state, owner) in owners {
-        if let Some(state) = offered.get_mut(&state) {
+        if let Some(state) = available.get_mut(&state) {
             state.owner = Some(owner);
         }
     }
 }
 
 /// Rejects a pattern that is meant for state collections alone, and contradicts the choice of their owner.
-pub(super) fn check_patterns(selection: &Selection, offered: &BTreeMap<Namespace, Item>) -> Result<(), NamingError> {
+pub(super) fn check_patterns(selection: &Selection, available: &BTreeMap<Namespace, Item>) -> Result<(), NamingError> {
+    // Finds the names of an owner and its state collection. A pattern that matches any other collection contradicts nothing.
     let contradiction = |pattern: &Pattern, is_included: bool| {
-        let matched = offered.values().filter(|item| pattern.matches(&item.from));
+        let matched = available.values().filter(|item| pattern.matches(&item.from));
         let states: Option<Vec<_>> = matched.map(|item| Some((item.owner.as_ref()?, &item.from))).collect();
         let states = states?;
         // A wide pattern may include the state of several collections, of which the user needs only some.
@@ -83,7 +84,10 @@ pub(super) fn check_patterns(selection: &Selection, offered: &BTreeMap<Namespace
 
 /// Adds the state collections of the chosen collections, under the names that drivers expect. Returns those whose documents the
 /// backup lacks, each as `what: why`.
-pub(super) fn bring_along(chosen: &mut BTreeMap<Namespace, Item>, offered: &BTreeMap<Namespace, Item>) -> Vec<String> {
+pub(super) fn bring_along(
+    chosen: &mut BTreeMap<Namespace, Item>,
+    available: &BTreeMap<Namespace, Item>,
+) -> Vec<String> {
     let mut states = Vec::new();
     let mut left_out = Vec::new();
     for item in chosen.values_mut() {
@@ -94,7 +98,7 @@ pub(super) fn bring_along(chosen: &mut BTreeMap<Namespace, Item>, offered: &BTre
 
         for (kind, to) in collections(item) {
             let from = Namespace::new(&item.from.db, &stored[kind].coll);
-            let Some(state) = offered.get(&from) else { continue };
+            let Some(state) = available.get(&from) else { continue };
             if state.is_partial() {
                 left_out.push(format!(
                     "{from}: {UNCOPIED}, or queries of {} may miss documents",

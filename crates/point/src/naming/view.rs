@@ -41,11 +41,11 @@ pub(super) fn reads(view: &PointInTimeView) -> Vec<String> {
 /// Rejects a view that is renamed to something which it reads, also through other views. A server would not create it, but no
 /// server checks the views of a data directory.
 pub(super) fn check_cycles(items: &[Item]) -> Result<(), NamingError> {
-    let mut read_by = BTreeMap::new();
+    let mut inputs = BTreeMap::new();
     for item in items {
         if let Kind::View(view) = &item.kind {
             let names = reads(view).into_iter().map(|coll| Namespace::new(&item.to.db, coll));
-            read_by.insert(&item.to, Vec::from_iter(names));
+            inputs.insert(&item.to, Vec::from_iter(names));
         }
     }
 
@@ -53,7 +53,7 @@ pub(super) fn check_cycles(items: &[Item]) -> Result<(), NamingError> {
         let mut reached = BTreeSet::new();
         let mut waiting = vec![&item.to];
         while let Some(name) = waiting.pop() {
-            let next = read_by.get(name).into_iter().flatten();
+            let next = inputs.get(name).into_iter().flatten();
             waiting.extend(next.filter(|name| reached.insert(*name)));
         }
         if reached.contains(&item.to) {
@@ -73,23 +73,23 @@ fn take_visible_name(name: &mut String) -> String {
 
 fn names(view: &mut PointInTimeView) -> Vec<&mut String> {
     let mut found = vec![&mut view.view_on];
-    in_stages(&mut view.pipeline, &mut found);
+    collect_from_stages(&mut view.pipeline, &mut found);
     found
 }
 
-fn in_stages<'a>(stages: &'a mut [Bson], found: &mut Vec<&'a mut String>) {
+fn collect_from_stages<'a>(stages: &'a mut [Bson], found: &mut Vec<&'a mut String>) {
     for (operator, body) in stages
         .iter_mut()
         .filter_map(Bson::as_document_mut)
         .flat_map(Document::iter_mut)
     {
         match (operator.as_str(), body) {
-            ("$lookup" | "$graphLookup", Bson::Document(body)) => in_join(body, "from", found),
-            ("$unionWith", Bson::Document(body)) => in_join(body, "coll", found),
+            ("$lookup" | "$graphLookup", Bson::Document(body)) => collect_from_join(body, "from", found),
+            ("$unionWith", Bson::Document(body)) => collect_from_join(body, "coll", found),
             ("$unionWith", Bson::String(name)) => found.push(name),
             ("$facet", Bson::Document(facets)) => {
                 for stages in facets.iter_mut().filter_map(|(_, stages)| stages.as_array_mut()) {
-                    in_stages(stages, found);
+                    collect_from_stages(stages, found);
                 }
             }
             _ => {}
@@ -97,11 +97,11 @@ fn in_stages<'a>(stages: &'a mut [Bson], found: &mut Vec<&'a mut String>) {
     }
 }
 
-fn in_join<'a>(body: &'a mut Document, collection: &str, found: &mut Vec<&'a mut String>) {
+fn collect_from_join<'a>(body: &'a mut Document, name_field: &str, found: &mut Vec<&'a mut String>) {
     for (field, value) in body.iter_mut() {
         match value {
-            Bson::String(name) if field == collection => found.push(name),
-            Bson::Array(stages) if field == "pipeline" => in_stages(stages, found),
+            Bson::String(name) if field == name_field => found.push(name),
+            Bson::Array(stages) if field == "pipeline" => collect_from_stages(stages, found),
             _ => {}
         }
     }

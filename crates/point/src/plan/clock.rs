@@ -132,6 +132,8 @@ impl Bisection {
 
     /// Takes the entries of the wanted slice, and the position before them.
     pub fn take(&mut self, mut previous: Ts, entries: &[Stamp]) {
+        // An entry is *in time* if it was written by the end of the second. The search ends when one that is in time directly
+        // precedes one that is not. If the slice begins with a late entry, only the upper bound may be known.
         let mut is_previous_in_time = previous <= self.low;
 
         for entry in entries {
@@ -167,7 +169,7 @@ fn explains(jump: &ClockStep, ahead_s: u32) -> bool {
 }
 
 /// The step forward that a step back has undone. Without one, nothing tells whether the clock became right or wrong.
-fn undone_by<'a>(steps: &'a [ClockStep], back: &ClockStep) -> Option<&'a ClockStep> {
+fn corrected_jump<'a>(steps: &'a [ClockStep], back: &ClockStep) -> Option<&'a ClockStep> {
     let earlier = steps.iter().rev().filter(|step| step.at < back.at);
     let mut uncorrected = earlier.take_while(|step| !step.is_back());
     uncorrected.find(|jump| explains(jump, back.seconds()))
@@ -186,7 +188,7 @@ pub fn choose(
         return (after, None);
     }
 
-    match undone_by(steps, back) {
+    match corrected_jump(steps, back) {
         // The wrong clock skipped that second.
         Some(jump) if second < jump.to_s => (after, None),
         Some(_) => (after, Some(Doubt::ShownTwice { other: before.last })),
@@ -197,7 +199,7 @@ pub fn choose(
 /// The doubt about a second that passed while the clock was ahead. `ahead_s` is how far writes after it are dated in the future.
 pub fn while_ahead(steps: &[ClockStep], second: u32, ahead_s: u32) -> Option<Doubt> {
     let was_ahead =
-        |back: &&ClockStep| undone_by(steps, back).is_some_and(|jump| (jump.from_s..back.to_s).contains(&second));
+        |back: &&ClockStep| corrected_jump(steps, back).is_some_and(|jump| (jump.from_s..back.to_s).contains(&second));
     if let Some(correction) = steps.iter().filter(|step| step.is_back()).find(was_ahead) {
         return Some(Doubt::WasAhead {
             correction: *correction,

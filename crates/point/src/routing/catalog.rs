@@ -5,18 +5,30 @@
 //! has switched. No rule knows the type of an operation.
 //!
 //! A *row* is a document of `config.collections`, and a collection with a row is *tracked*. A *binding* is a name with the UUID
-//! that it has on one member. A step of a shard is *ahead* if the config servers have not committed its operation yet.
+//! that it has on one member. A *step* is an oplog entry that changes the catalog of a member. A step of a shard is *ahead*
+//! if the config servers have not committed its operation yet. A shard takes no writes for a name while it holds its
+//! *critical section*.
 //!
 //! | rule | | where |
 //! |---|---|---|
 //! | 1 | A deleted row stays in force until the primary shard has followed. | [`deleted_rows`], [`Routing::hold`] |
-//! | 2 | An entry of a shard does not count while a row in force has a binding that it took away, or while it has filled the target of an operation whose source still has its row. | [`bindings`] |
+//! | 2 | A collection that a step ahead has dropped or renamed is read from before that step. | [`read_positions`] |
 //! | 3 | A tracked collection is found by its UUID on each shard with chunks. | [`Catalog::resolve`] |
 //! | 4 | The other collections of the primary shard are the untracked ones. | [`Catalog::resolve`] |
 //! | 5 | A collection is incomplete if a shard has chunks and no part. | [`Catalog::resolve`] |
 //!
 //! Rule 2 loses no write, because a shard takes none for a name between its own step and the commit. Rule 3 needs no later
 //! entry, because the data of a new UUID are complete before a row names it.
+//!
+//! # Examples
+//!
+//! A drop of `a`. The config servers delete its row at time 10, another shard drops its part at 11, and the primary shard at 12.
+//! At 11, the part of the primary shard would look like a whole, untracked collection. Instead, rule 1 keeps the row, and rule 2
+//! reads the other part from before 11, so `a` is complete. From 12 on, it is gone.
+//!
+//! A rename of `a` that replaces `b`. A shard renames at 20, which drops its part of `b`, and the config servers change the rows
+//! at 22. At 21, the rows still bind both names to their old UUIDs, so the step at 20 is ahead. Rule 2 reads both parts
+//! from before it, and the cluster shows `a` and `b` as they were.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,21 +36,24 @@ use std::sync::Arc;
 use bson::Document;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 
-use super::history::{Change, Step, Watched, key_of};
+use super::history::{Binding, Change, Step, Watched, key_of};
 use super::operations::Operation;
 use super::{Routing, Table, is_copy_of_resharding, is_output_in_progress};
 use crate::source::{PointInTimeCollection, Source};
 
 /// Rule 1: the rows that the config servers deleted after `since` and that a primary shard has not followed, each with the
-/// position before its deletion. `collections` and `steps` are those of the shard, `of_config` the steps of the config servers.
+/// position before its deletion. `collections` and `steps` are those of the shard, `config_steps` the steps of the config
+/// servers.
 pub fn deleted_rows(
     routing: &Routing,
-    (shard, collections, steps): (&str, &[PointInTimeCollection], &[Step]),
-    of_config: &[Step],
+    shard: &str,
+    collections: &[PointInTimeCollection],
+    steps: &[Step],
+    config_steps: &[Step],
     since: Ts,
 ) -> Vec<(Namespace, Ts)> {
     let mut deletions = BTreeMap::new();
-    for step in of_config.iter().filter(|step| step.at > since) {
+    for step in config_steps.iter().filter(|step| step.at > since) {
         if let Change::Deleted(Watched::Rows, key) = &step.change {
             deletions.insert(key, step);
         }
@@ -51,10 +66,10 @@ pub fn deleted_rows(
     // new one.
     for step in steps {
         if let Change::Bindings { taken, .. } = &step.change {
-            let remain = taken
+            let still_present = taken
                 .iter()
                 .filter(|(_, uuid)| uuids.contains(uuid) && !tracked.contains(uuid));
-            names.extend(remain.map(|(name, _)| name));
+            names.extend(still_present.map(|(name, _)| name));
         }
     }
     names.retain(|name| routing.is_primary(shard, name) && !routing.tables.contains_key(name));
@@ -63,7 +78,8 @@ pub fn deleted_rows(
         let key = key_of(name)?;
         let deletion = deletions.get(&key)?;
         let follows = |step: &Step| match &step.change {
-            // The name is free before or after this step.
+            // A step that only takes the name frees it, and one that only gives it shows that it was free. A step that does
+            // both replaces the collection, and the name stays in use.
             Change::Bindings { taken, given } => {
                 let takes_name = taken.iter().any(|(bound, _)| bound == name);
                 let gives_name = given.as_ref().is_some_and(|(bound, _)| bound == name);
@@ -90,54 +106,81 @@ impl Routing {
     }
 }
 
-/// Rule 2: the collections of a shard without the steps that are ahead. Each has the position at which it is read, if that is
-/// not the instant itself. `begun` has the operations in progress, each with the position before its begin.
-pub fn bindings(
+/// Rule 2: the collections of a shard, as if the steps that are ahead had not happened. Each has the position at which it
+/// is read, or `None` for the instant itself. `begun` has the operations in progress, each with the position before its start.
+pub fn read_positions(
     routing: &Routing,
     collections: &[PointInTimeCollection],
     steps: &[Step],
     begun: &[(Operation, Ts)],
 ) -> BTreeMap<CollectionUuid, Option<Ts>> {
-    let now = |collection: &PointInTimeCollection| (collection.uuid, (collection.namespace.clone(), None));
-    let mut bound: BTreeMap<CollectionUuid, (Namespace, Option<Ts>)> = collections.iter().map(now).collect();
+    let mut names = BTreeMap::new();
+    let mut positions = BTreeMap::new();
+    for collection in collections {
+        names.insert(collection.uuid, collection.namespace.clone());
+        positions.insert(collection.uuid, None);
+    }
+
+    // Go back in time, and undo each step that is ahead. `names` has the shard's names after all that was undone so far.
     for step in steps.iter().rev() {
         let Change::Bindings { taken, given } = &step.change else {
             continue;
         };
 
-        // A binding that a later step gave back was taken by an operation that is over.
-        let is_missed = |(name, uuid): &(Namespace, CollectionUuid)| {
-            routing.binds(name, *uuid) && bound.get(uuid).is_none_or(|(current_name, _)| current_name != name)
-        };
-
-        // A rename to another database gives its target a new UUID, and so takes no binding from the row of its source.
-        let is_early = |operation: &Operation| {
-            let has_row = |name: &Namespace| routing.tables.contains_key(name);
-            let is_released = |name: &Namespace| {
-                let release = key_of(name).map(|key| Change::Deleted(Watched::CriticalSections, key));
-                steps
-                    .iter()
-                    .any(|later| later.at > step.at && Some(&later.change) == release.as_ref())
-            };
-            operation.source().as_ref().is_some_and(has_row)
-                && given
-                    .as_ref()
-                    .is_some_and(|(name, _)| operation.names(name) && !has_row(name) && !is_released(name))
-        };
-
-        // Only for the steps of an operation in progress is it known that writes had stopped.
         let is_ahead = |(operation, since): &(Operation, Ts)| {
-            let is_own = taken.iter().any(|(name, _)| operation.names(name));
-            step.at > *since && (is_own && taken.iter().any(is_missed) || is_early(operation))
+            // Only a step within an operation may be undone, since only then had the shard stopped taking writes.
+            if step.at <= *since {
+                return false;
+            }
+            takes_binding_of_row(routing, operation, taken, &names)
+                || given
+                    .as_ref()
+                    .is_some_and(|(target, _)| fills_uncommitted_target(routing, operation, target, step.at, steps))
         };
         if begun.iter().any(is_ahead) {
             for (name, uuid) in taken {
-                bound.insert(*uuid, (name.clone(), Some(step.before())));
+                names.insert(*uuid, name.clone());
+                positions.insert(*uuid, Some(step.before()));
             }
         }
     }
+    positions
+}
 
-    bound.into_iter().map(|(uuid, (_, at))| (uuid, at)).collect()
+/// The first sign that a step is ahead: it belongs to `operation`, and has `taken` a binding from the shard that a row still has.
+fn takes_binding_of_row(
+    routing: &Routing,
+    operation: &Operation,
+    taken: &[Binding],
+    names_on_shard: &BTreeMap<CollectionUuid, Namespace>,
+) -> bool {
+    let belongs_to_operation = taken.iter().any(|(name, _)| operation.names(name));
+    // If the shard has the binding again, as after a rename there and back, the operation that took it is over.
+    let is_only_in_row = |(name, uuid): &Binding| routing.binds(name, *uuid) && names_on_shard.get(uuid) != Some(name);
+    belongs_to_operation && taken.iter().any(is_only_in_row)
+}
+
+/// The second sign that a step is ahead: at `step_at` it has bound the `target` of `operation`, while only the source has a row.
+/// A rename to another database needs this sign, since its target gets a new UUID, and the source keeps its binding.
+fn fills_uncommitted_target(
+    routing: &Routing,
+    operation: &Operation,
+    target: &Namespace,
+    step_at: Ts,
+    steps: &[Step],
+) -> bool {
+    let source_has_row = operation
+        .source()
+        .is_some_and(|source| routing.tables.contains_key(&source));
+    if !source_has_row || !operation.names(target) || routing.tables.contains_key(target) {
+        return false;
+    }
+
+    // Once the shard has released the critical section of the target, it takes writes there, so the step must stand.
+    let release = key_of(target).map(|key| Change::Deleted(Watched::CriticalSections, key));
+    !steps
+        .iter()
+        .any(|later| later.at > step_at && Some(&later.change) == release.as_ref())
 }
 
 /// A collection of one shard.
@@ -191,11 +234,11 @@ pub struct Catalog<D: ?Sized> {
 impl<D: Source + ?Sized> Catalog<D> {
     /// Rules 3 to 5. `local` has the collections of all shards after rule 2.
     pub fn resolve(routing: &Routing, local: Vec<Part<D>>) -> BTreeMap<Namespace, Resolved<D>> {
-        let mut of_rows: BTreeMap<_, Vec<Part<D>>> = routing.rows().map(|(_, uuid)| (uuid, Vec::new())).collect();
+        let mut tracked_parts: BTreeMap<_, Vec<Part<D>>> = routing.rows().map(|(_, uuid)| (uuid, Vec::new())).collect();
         let mut collections = BTreeMap::new();
         for part in local {
             let name = &part.collection.namespace;
-            if let Some(parts) = of_rows.get_mut(&part.collection.uuid) {
+            if let Some(parts) = tracked_parts.get_mut(&part.collection.uuid) {
                 parts.push(part);
             } else if routing.is_primary(&part.shard, name) && !is_copy_of_resharding(name) {
                 let resolved = Resolved::untracked(part);
@@ -205,15 +248,15 @@ impl<D: Source + ?Sized> Catalog<D> {
 
         // A row replaces whatever else has its name.
         for (name, table) in &routing.tables {
-            let parts = of_rows.remove(&table.uuid).unwrap_or_default();
-            collections.insert(name.clone(), tracked(name, table, parts));
+            let parts = tracked_parts.remove(&table.uuid).unwrap_or_default();
+            collections.insert(name.clone(), join_parts(name, table, parts));
         }
         collections.retain(|name, _| !is_output_in_progress(name));
         collections
     }
 
     /// Marks what an operation names as incomplete, because its history is not stored.
-    pub fn lacks_history_of(&mut self, operation: &Operation) {
+    pub fn mark_missing_history(&mut self, operation: &Operation) {
         let reason = format!(
             "the {operation} was in progress, and the oplog since its start is not stored or spans a new initial sync"
         );
@@ -225,7 +268,8 @@ impl<D: Source + ?Sized> Catalog<D> {
     }
 }
 
-fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<D>>) -> Resolved<D> {
+/// Rules 3 and 5: makes one tracked collection of the `parts` that have its UUID. A part on a shard without chunks is ignored.
+fn join_parts<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<D>>) -> Resolved<D> {
     let owners = table.owners();
     parts.retain(|part| owners.contains(part.shard.as_str()));
     parts.sort_by(|a, b| a.shard.cmp(&b.shard));
@@ -240,9 +284,9 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
         None => owners.is_empty().then(|| "it has no chunks".to_owned()),
     };
 
-    let of_shards = || parts.iter().map(|part| &part.collection);
+    let local_collections = || parts.iter().map(|part| &part.collection);
     let mut indexes: Vec<Document> = Vec::new();
-    for index in of_shards().flat_map(|collection| collection.indexes.iter()) {
+    for index in local_collections().flat_map(|collection| collection.indexes.iter()) {
         if indexes.iter().all(|known| known.get("name") != index.get("name")) {
             indexes.push(index.clone());
         }
@@ -251,16 +295,16 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
     let definition = PointInTimeCollection {
         namespace: name.clone(),
         uuid: table.uuid,
-        options: of_shards()
+        options: local_collections()
             .next()
             .map(|collection| collection.options.clone())
             .unwrap_or_default(),
         indexes: indexes.into(),
-        documents: of_shards().map(|collection| collection.documents).sum(),
-        bytes: of_shards().map(|collection| collection.bytes).sum(),
+        documents: local_collections().map(|collection| collection.documents).sum(),
+        bytes: local_collections().map(|collection| collection.bytes).sum(),
         // Each shard may also hold documents that it does not own.
-        is_estimate: parts.len() > 1 || of_shards().any(|collection| collection.is_estimate),
-        is_partial: of_shards().any(|collection| collection.is_partial),
+        is_estimate: parts.len() > 1 || local_collections().any(|collection| collection.is_estimate),
+        is_partial: local_collections().any(|collection| collection.is_partial),
     };
     Resolved {
         definition,

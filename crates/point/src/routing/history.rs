@@ -122,7 +122,7 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
             interpreter
                 .interpret(&raw, &mut effects)
                 .map_err(RequestError::internal)?;
-            let changes = effects.drain(..).filter_map(|effect| change(effect, &mut names));
+            let changes = effects.drain(..).filter_map(|effect| apply_effect(effect, &mut names));
             steps.extend(changes.map(|change| Step { at, change }));
         }
 
@@ -137,7 +137,7 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
 }
 
 /// The change that an effect makes. Updates `names` accordingly.
-fn change(effect: Effect, names: &mut BTreeMap<CollectionUuid, Namespace>) -> Option<Change> {
+fn apply_effect(effect: Effect, names: &mut BTreeMap<CollectionUuid, Namespace>) -> Option<Change> {
     let (ended, given) = match effect {
         Effect::Put {
             named, key, inserted, ..

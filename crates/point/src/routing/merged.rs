@@ -50,10 +50,12 @@ impl Merged {
         let mut collections = BTreeMap::new();
         let shards = catalog.shards.iter().map(|(shard, data)| (shard.as_str(), data));
         for (shard, data) in [("", &catalog.config)].into_iter().chain(shards) {
-            let is_of_cluster = |name: &Namespace| name.db == "admin" || name.db == "config" && is_setting(&name.coll);
+            // Only the config servers, which have the empty name here, contribute accounts and settings.
+            let is_of_cluster =
+                |name: &Namespace| name.db == "admin" || (name.db == "config" && is_setting(&name.coll));
             for collection in data.collections() {
                 let name = &collection.namespace;
-                if name.is_search_catalog() || shard.is_empty() && is_of_cluster(name) {
+                if name.is_search_catalog() || (shard.is_empty() && is_of_cluster(name)) {
                     collections.insert(
                         collection.uuid,
                         Resolved::untracked(Part {
@@ -113,7 +115,7 @@ impl Source for Merged {
             return Err(SourceError::Backup(format!("{name} is incomplete: {reason}")));
         }
 
-        let (first, after) = match after
+        let (first_member, after) = match after
             .as_ref()
             .and_then(|key| Some((key.first_chunk::<NUMBER_BYTES>()?, key)))
         {
@@ -122,12 +124,13 @@ impl Source for Merged {
         };
         let parts = resolved.parts.iter().map(|part| (self.number(part), part));
 
-        // A data directory needs a clustered collection in the order of `_id`.
+        // Shards can repeat an `_id` if the shard key has other fields, and only a merge by `_id` finds that. A data directory
+        // needs that order for a clustered collection too.
         let needs_order = table.is_some_and(|table| !table.key.is_only_id()) || resolved.definition.is_clustered();
         if resolved.parts.len() < 2 || !needs_order || matches!(self.repeats, Repeats::Unnoticed) {
-            let unopened = parts.filter(|(number, _)| *number >= first);
+            let unopened = parts.filter(|(number, _)| *number >= first_member);
             let unopened = unopened.map(|(number, part)| {
-                let after = if number == first { after.clone() } else { None };
+                let after = if number == first_member { after.clone() } else { None };
                 (number, part, after)
             });
             let unopened = unopened.collect::<Vec<_>>().into_iter();
@@ -173,7 +176,10 @@ impl Rows for ByShard<'_> {
             if let Some((number, rows)) = &mut self.current {
                 let batch = rows.next_batch().await?;
                 if !batch.is_empty() {
-                    return Ok(batch.into_iter().map(|row| numbered(*number, row)).collect());
+                    return Ok(batch
+                        .into_iter()
+                        .map(|row| prefix_member_number(*number, row))
+                        .collect());
                 }
             }
             let Some((number, part, after)) = self.unopened.next() else {
@@ -193,6 +199,7 @@ struct ByKey<'a> {
     next: BinaryHeap<Reverse<(Bytes, usize, Bytes)>>,
     /// The readers that need a new batch.
     to_refill: Vec<usize>,
+    /// The key of the last document that can displace others with the same `_id`.
     last: Option<Bytes>,
 }
 
@@ -217,7 +224,7 @@ impl ByKey<'_> {
         matches!(self.repeats, Repeats::Kept(skipped) | Repeats::LeftOut(skipped) if skipped.is_filtered_out(self.name, document))
     }
 
-    fn report(&self, key: &Bytes, readers: [usize; 2]) {
+    fn report_repeat(&self, key: &Bytes, readers: [usize; 2]) {
         let name = self.name;
         let [one, other] = readers.map(|reader| self.readers[reader].shard);
         let fix = "a restore with --to-cluster, or of one member at a time, keeps all";
@@ -267,33 +274,33 @@ impl Rows for ByKey<'_> {
             let has_twin = self.next.peek().is_some_and(|Reverse((next, ..))| *next == key);
             let follows_twin = self.last.as_ref() == Some(&key);
             // A document that the filter of the restore drops must not displace its twin.
-            let counts = !(has_twin || follows_twin) || !self.is_filtered_out(&doc);
+            let can_displace = !(has_twin || follows_twin) || !self.is_filtered_out(&doc);
             // A repeat is reported with its first document, since a load that continues after that one never meets the others.
-            if has_twin && counts {
+            if has_twin && can_displace {
                 let twins = self
                     .next
                     .iter()
                     .filter(|Reverse((next, _, doc))| *next == key && !self.is_filtered_out(doc));
                 if let Some(other) = twins.map(|Reverse((_, other, _))| *other).min() {
-                    self.report(&key, [reader, other]);
+                    self.report_repeat(&key, [reader, other]);
                 }
             }
 
             if !self.advance(reader) {
                 self.to_refill.push(reader);
             }
-            if counts {
+            if can_displace {
                 self.last = Some(key.clone());
             }
             if !(follows_twin && matches!(self.repeats, Repeats::LeftOut(_))) {
-                batch.push(numbered(self.readers[reader].number, Row { key, doc }));
+                batch.push(prefix_member_number(self.readers[reader].number, Row { key, doc }));
             }
         }
         Ok(batch)
     }
 }
 
-fn numbered(number: u16, row: Row) -> Row {
+fn prefix_member_number(number: u16, row: Row) -> Row {
     let mut key = BytesMut::with_capacity(NUMBER_BYTES + row.key.len());
     key.put_u16(number);
     key.put_slice(&row.key);

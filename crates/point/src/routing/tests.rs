@@ -3,7 +3,7 @@ use bson::oid::ObjectId;
 use bytes::Bytes;
 use futures::executor::block_on;
 
-use super::catalog::{Catalog, Part, bindings, deleted_rows};
+use super::catalog::{Catalog, Part, deleted_rows, read_positions};
 use super::history::{Change, Step, Watched, key_of};
 use super::operations::Operation;
 use super::*;
@@ -275,7 +275,7 @@ fn a_step_that_is_ahead_of_a_row_is_undone_with_everything_that_it_touched() {
     let operation = Operation::of(&doc! { "_id": { "namespace": "d.c" }, "to": "d.far" }).unwrap();
     let begun = [(operation, Ts(5))];
     let undone = |now: &[(&str, u8)], steps: &[Step]| {
-        let bound = bindings(&routing(), &with(now).collections(), steps, &begun).into_iter();
+        let bound = read_positions(&routing(), &with(now).collections(), steps, &begun).into_iter();
         bound
             .map(|(uuid, at)| (uuid.0[0], at.map(|at| at.0)))
             .collect::<Vec<_>>()
@@ -307,8 +307,15 @@ fn a_deleted_row_stays_in_force_until_its_primary_shard_has_followed() {
         change: Change::Deleted(watched, key_of(&name).unwrap()),
     };
     let in_force = |shard: &str, now: &[(&str, u8)], steps: &[Step]| {
-        let local = (shard, &with(now).collections()[..], steps);
-        deleted_rows(&routing(), local, &[deleted(20, Watched::Rows)], Ts(5)) == [(name.clone(), Ts(19))]
+        let collections = with(now).collections();
+        deleted_rows(
+            &routing(),
+            shard,
+            &collections,
+            steps,
+            &[deleted(20, Watched::Rows)],
+            Ts(5),
+        ) == [(name.clone(), Ts(19))]
     };
     let there = [("gone", 30)];
     assert!(in_force("sh0", &there, &[deleted(10, Watched::CriticalSections)]));

@@ -9,7 +9,7 @@ use headwater_query::parse_value;
 use super::mask::Matches;
 use super::named::{NamedPath, Types, type_name};
 use super::rewrite::Rewrite;
-use super::set::Applied;
+use super::set::CollectionRule;
 
 /// What a rule has met in one collection, and done with it.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,7 @@ pub(super) struct Tally {
     pub bytes_read: u64,
     pub kept: u64,
     pub bytes_kept: u64,
+    /// The kept documents that the rule's `spare` filter exempts from the masks.
     pub spared: u64,
     /// Whether all documents of the collection were read.
     pub is_whole: bool,
@@ -41,14 +42,14 @@ impl Tally {
     }
 }
 
-/// A collection on which its rule was tried.
-pub(super) struct Tried<'a> {
-    pub applied: &'a Applied,
+/// One pass of a rule over a collection, with what it has met so far.
+pub(super) struct RuleRun<'a> {
+    pub applied: &'a CollectionRule,
     pub rewrite: &'a Rewrite,
     pub tally: Tally,
 }
 
-impl Tried<'_> {
+impl RuleRun<'_> {
     /// The number of a mask that this collection must have, and that has met nothing so far.
     pub fn unmatched_mask(&self) -> Option<usize> {
         if self.applied.ignores_filter() {
@@ -64,13 +65,13 @@ impl Tried<'_> {
 }
 
 /// Rejects a mask that matches nothing in one of its collections, unless it is optional. This holds for every version.
-pub(super) fn require_matching_masks(all: &[Tried<'_>]) -> Result<(), String> {
-    for tried in all.iter().filter(|tried| tried.tally.kept > tried.tally.spared) {
-        let Some(number) = tried.unmatched_mask() else { continue };
+pub(super) fn require_matching_masks(all: &[RuleRun<'_>]) -> Result<(), String> {
+    for run in all.iter().filter(|run| run.tally.kept > run.tally.spared) {
+        let Some(number) = run.unmatched_mask() else { continue };
 
         // Advise `optional` only if the path exists somewhere: with a misspelt path it would leave the values unmasked.
-        let position = tried.rewrite.position_of_mask(number);
-        let mut of_rule = all.iter().filter(|other| other.applied.rule == tried.applied.rule);
+        let position = run.rewrite.position_of_mask(number);
+        let mut of_rule = all.iter().filter(|other| other.applied.rule == run.applied.rule);
         let fix = if of_rule.any(|other| !other.tally.seen[position].is_empty()) {
             "other documents have that path, so mark the mask as optional unless the field has another name here"
         } else {
@@ -78,7 +79,7 @@ pub(super) fn require_matching_masks(all: &[Tried<'_>]) -> Result<(), String> {
         };
         return Err(format!(
             "{}: the mask of {} matches nothing in the {} documents that are kept; {fix}",
-            tried.applied.name, tried.rewrite.masks.all[number].path, tried.tally.kept
+            run.applied.name, run.rewrite.masks.all[number].path, run.tally.kept
         ));
     }
     Ok(())
@@ -94,14 +95,14 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
-    pub fn of(all: &[Tried<'_>]) -> Doubts {
+    pub fn of(all: &[RuleRun<'_>]) -> Doubts {
         let mut doubts = Doubts::default();
 
         // An empty collection comes out the same with any rule.
-        let mut by_rule: BTreeMap<Option<usize>, Vec<&Tried<'_>>> = BTreeMap::new();
-        for tried in all.iter().filter(|tried| tried.tally.read > 0) {
-            by_rule.entry(tried.applied.rule).or_default().push(tried);
-            doubts.settled.extend(changed_types(tried));
+        let mut by_rule: BTreeMap<Option<usize>, Vec<&RuleRun<'_>>> = BTreeMap::new();
+        for run in all.iter().filter(|run| run.tally.read > 0) {
+            by_rule.entry(run.applied.rule).or_default().push(run);
+            doubts.settled.extend(changed_types(run));
         }
 
         for collections in by_rule.values() {
@@ -121,14 +122,11 @@ impl Doubts {
         }
     }
 
-    fn check_path(&mut self, ns: &str, named: &NamedPath, position: usize, collections: &[&Tried<'_>]) {
-        let seen = Types::from_iter(
-            collections
-                .iter()
-                .flat_map(|tried| &tried.tally.seen[position])
-                .copied(),
-        );
-        let is_whole = collections.iter().all(|tried| tried.tally.is_whole);
+    /// Adds a doubt if no document has a path of the rule, or none has the type that the rule compares it with. `position` is the
+    /// index of `named` in `Tally::seen`.
+    fn check_path(&mut self, ns: &str, named: &NamedPath, position: usize, collections: &[&RuleRun<'_>]) {
+        let seen = Types::from_iter(collections.iter().flat_map(|run| &run.tally.seen[position]).copied());
+        let is_whole = collections.iter().all(|run| run.tally.is_whole);
         if named.may_be_absent && !has_values(&seen) {
             return;
         }
@@ -142,17 +140,20 @@ impl Doubts {
             return self.add(is_whole, doubt);
         }
         if !named.compared.is_subset(&seen) {
-            return self.add(is_whole, format!("the rule for {ns}: {}", other_type(named, &seen)));
+            return self.add(
+                is_whole,
+                format!("the rule for {ns}: {}", describe_type_mismatch(named, &seen)),
+            );
         }
 
         // One collection may have as text what the others have as ids.
-        for tried in collections.iter().filter(|tried| !tried.applied.ignores_filter()) {
-            let seen = &tried.tally.seen[position];
+        for run in collections.iter().filter(|run| !run.applied.ignores_filter()) {
+            let seen = &run.tally.seen[position];
             let shared = &named.compared & seen;
             if has_values(&named.compared) && has_values(seen) && !has_values(&shared) {
                 self.add(
-                    tried.tally.is_whole,
-                    format!("{}: {}", tried.applied.name, other_type(named, seen)),
+                    run.tally.is_whole,
+                    format!("{}: {}", run.applied.name, describe_type_mismatch(named, seen)),
                 );
             }
         }
@@ -163,7 +164,7 @@ fn has_values(types: &Types) -> bool {
     types.iter().any(|value_type| value_type.is_significant())
 }
 
-fn other_type(named: &NamedPath, seen: &Types) -> String {
+fn describe_type_mismatch(named: &NamedPath, seen: &Types) -> String {
     let listed = |types: &Types| Vec::from_iter(types.iter().map(ToString::to_string)).join(" and ");
     let fix = if has_values(seen) {
         "write the value in that type"
@@ -180,9 +181,9 @@ fn other_type(named: &NamedPath, seen: &Types) -> String {
 }
 
 /// The masks that set a type which none of the replaced values had. Setting null counts as intended.
-fn changed_types(tried: &Tried<'_>) -> Vec<String> {
+fn changed_types(run: &RuleRun<'_>) -> Vec<String> {
     let mut doubts = Vec::new();
-    for (mask, matches) in tried.rewrite.masks.all.iter().zip(&tried.tally.matches) {
+    for (mask, matches) in run.rewrite.masks.all.iter().zip(&run.tally.matches) {
         let MaskKind::Set(text) = &mask.with else { continue };
         let new = parse_value(text).map_or(kind::NULL, |value| value.element_type() as u8);
         if mask.change_type || new == kind::NULL || matches.replaced.is_empty() || matches.replaced.contains(&new) {
@@ -193,7 +194,7 @@ fn changed_types(tried: &Tried<'_>) -> Vec<String> {
         doubts.push(format!(
             "{}: set changes {} from {old} to {}; in version 2, write a value such as ISODate('1990-01-01'), Long(0) or \
              Double(0), or add changeType: true",
-            tried.applied.name,
+            run.applied.name,
             mask.path,
             type_name(new)
         ));

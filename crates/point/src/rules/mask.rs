@@ -19,10 +19,11 @@ enum Action {
     Email,
 }
 
-/// What is masked in a field.
+/// A node in the tree of masked paths. The masks `a.b` and `a.c` give the field `a` a `Fields` node with two `Value` leaves.
 enum Node {
-    /// All of it, by the mask with this number.
+    /// The whole value is masked, by the mask with this index in `Masks::all`.
     Value(usize, Action),
+    /// Some fields inside the value are masked.
     Fields(Fields),
 }
 
@@ -159,7 +160,7 @@ impl Masks {
             out,
             matches,
         };
-        pass.document(document, &self.fields, 0)
+        pass.write_document(document, &self.fields, 0)
     }
 
     /// An error for people, without the value.
@@ -193,13 +194,13 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    fn document(&mut self, document: &[u8], fields: &Fields, depth: usize) -> Result<(), MaskError> {
+    fn write_document(&mut self, document: &[u8], fields: &Fields, depth: usize) -> Result<(), MaskError> {
         let writer = Writer::begin(self.out);
         for field in raw::elements(document) {
             let field = field?;
             let is_spared = self.is_spared && depth == 0 && field.name != b"_id";
             match find(fields, field.name) {
-                Some(node) if !is_spared => self.value(field, node, depth + 1)?,
+                Some(node) if !is_spared => self.write_value(field, node, depth + 1)?,
                 _ => raw::element(self.out, field),
             }
         }
@@ -207,7 +208,7 @@ impl Pass<'_> {
     }
 
     /// Writes a field, or an element of an array.
-    fn value(&mut self, value: Element<'_>, node: &Node, depth: usize) -> Result<(), MaskError> {
+    fn write_value(&mut self, value: Element<'_>, node: &Node, depth: usize) -> Result<(), MaskError> {
         if depth > 2 * limits::BSON_MAX_DEPTH {
             return Err(MaskError::Malformed);
         }
@@ -236,13 +237,13 @@ impl Pass<'_> {
                 raw::name(self.out, value.kind, value.name);
                 let writer = Writer::begin(self.out);
                 for element in raw::elements(value.value) {
-                    self.value(element?, node, depth + 1)?;
+                    self.write_value(element?, node, depth + 1)?;
                 }
                 return Ok(writer.end(self.out)?);
             }
             (Node::Fields(fields), kind::DOCUMENT) => {
                 raw::name(self.out, value.kind, value.name);
-                return self.document(value.value, fields, depth);
+                return self.write_document(value.value, fields, depth);
             }
             (Node::Fields(fields), other) => return Err(MaskError::Path(first_mask(fields), other)),
             (Node::Value(number, action), _) => {
@@ -259,13 +260,13 @@ impl Pass<'_> {
 
         let matches = &mut self.matches[*number];
         matches.changed += 1;
-        matches.example.get_or_insert_with(|| shown(&self.out[start..]));
+        matches.example.get_or_insert_with(|| display_value(&self.out[start..]));
         Ok(())
     }
 }
 
 /// The value of a field that was just written.
-fn shown(field: &[u8]) -> String {
+fn display_value(field: &[u8]) -> String {
     // Wrap the field in a document: four bytes of length, the field, and a final zero.
     let holder = [&(field.len() as u32 + 5).to_le_bytes(), field, &[0]].concat();
     let first = RawDocument::from_bytes(&holder)

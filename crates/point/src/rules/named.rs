@@ -86,7 +86,7 @@ pub(super) struct NamedPath {
 }
 
 impl NamedPath {
-    /// Adds the types that a document has at this path, until no doubt is left.
+    /// Adds the types that a document has at this path, unless `seen` already shows that the path and all compared types exist.
     pub fn observe(&self, document: &[u8], seen: &mut Types) {
         if seen.is_empty() || !self.compared.is_subset(seen) {
             self.search_fields(document, self.path.as_bytes(), seen);
@@ -124,19 +124,19 @@ impl NamedPath {
             return if name.contains(&b'.') {
                 None
             } else {
-                without_start(path, name)
+                strip_path_prefix(path, name)
             };
         }
 
         // A mask takes a name with dots for a path, which may be longer than its own.
-        if without_start(name, path).is_some() {
+        if strip_path_prefix(name, path).is_some() {
             return Some(&[]);
         }
-        without_start(path, name).or_else(|| without_start(path, ANY.as_bytes()))
+        strip_path_prefix(path, name).or_else(|| strip_path_prefix(path, ANY.as_bytes()))
     }
 }
 
-fn without_start<'a>(path: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
+fn strip_path_prefix<'a>(path: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
     match path.strip_prefix(start)? {
         [] => Some(&[]),
         [b'.', rest @ ..] => Some(rest),
@@ -149,6 +149,7 @@ fn members(document: &[u8]) -> impl Iterator<Item = Element<'_>> {
     raw::elements(document).flatten()
 }
 
+/// The fields of a document or the elements of an array; nothing for other values.
 fn parts(value: Element<'_>) -> impl Iterator<Item = Element<'_>> {
     value.document().or(value.array()).into_iter().flat_map(members)
 }
@@ -162,7 +163,7 @@ impl Comparisons {
     pub fn of(filter: &[u8]) -> Comparisons {
         let mut all = Comparisons::default();
         for clause in members(filter) {
-            all.clause("", clause);
+            all.add_clause("", clause);
         }
         all
     }
@@ -173,16 +174,16 @@ impl Comparisons {
     }
 
     /// A field or an operator that applies to the values at `path`, which is empty for the whole document.
-    fn clause(&mut self, path: &str, clause: Element<'_>) {
+    fn add_clause(&mut self, path: &str, clause: Element<'_>) {
         match clause.name {
             b"$and" | b"$or" | b"$nor" => {
                 for inner in parts(clause).flat_map(parts) {
-                    self.clause(path, inner);
+                    self.add_clause(path, inner);
                 }
             }
             b"$elemMatch" => {
                 self.types_at(path).insert(ValueType::Array);
-                parts(clause).for_each(|inner| self.clause(path, inner));
+                parts(clause).for_each(|inner| self.add_clause(path, inner));
             }
             b"$expr" => self.expression(clause),
             b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.operand(path, clause),
@@ -190,14 +191,14 @@ impl Comparisons {
             b"$not" => self.condition(path, clause),
             b"$size" => _ = self.types_at(path).insert(ValueType::Array),
             name if is_operator(name) => {}
-            name => self.condition(&joined(path, name), clause),
+            name => self.condition(&join_path(path, name), clause),
         }
     }
 
     fn condition(&mut self, path: &str, condition: Element<'_>) {
         if has_operators(condition) {
             self.types_at(path);
-            parts(condition).for_each(|operator| self.clause(path, operator));
+            parts(condition).for_each(|operator| self.add_clause(path, operator));
         } else {
             self.operand(path, condition);
         }
@@ -213,7 +214,7 @@ impl Comparisons {
         for part in parts(value) {
             match value.kind {
                 kind::ARRAY => self.operand(path, part),
-                _ => self.operand(&joined(path, part.name), part),
+                _ => self.operand(&join_path(path, part.name), part),
             }
         }
     }
@@ -261,7 +262,7 @@ fn has_operators(value: Element<'_>) -> bool {
     parts(value).next().is_some_and(|first| is_operator(first.name))
 }
 
-fn joined(path: &str, name: &[u8]) -> String {
+fn join_path(path: &str, name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     if path.is_empty() {
         name.into_owned()

@@ -13,10 +13,10 @@ use crate::source::PointInTimeCollection;
 
 /// The number of the rule for an item. A state collection has that of its owner, unless a rule has its very name.
 pub(super) fn rule_of(item: &Item, patterns: &[Pattern]) -> Option<usize> {
-    let first = |name| patterns.iter().position(|pattern| pattern.matches(name));
-    match (&item.owner, first(&item.from)) {
+    let first_rule = |name| patterns.iter().position(|pattern| pattern.matches(name));
+    match (&item.owner, first_rule(&item.from)) {
         (Some(_), Some(own)) if patterns[own].names_one_collection() => Some(own),
-        (Some(owner), _) => first(owner),
+        (Some(owner), _) => first_rule(owner),
         (None, own) => own,
     }
 }
@@ -71,17 +71,17 @@ pub(super) fn lost_filter(name: &Namespace, rule: &RestoreRule, later: &RestoreR
 }
 
 /// The doubt about a rule that takes a collection from a later one, if it shows values that the later one would have hidden.
-pub(super) fn switched_off(rule: &RestoreRule, later: &RestoreRule) -> Option<String> {
-    let is_decided = |path: &str| {
+pub(super) fn lost_masks(rule: &RestoreRule, later: &RestoreRule) -> Option<String> {
+    let is_covered = |path: &str| {
         let mut own = rule.mask.iter().map(|mask| &mask.path).chain(&rule.unmasked);
         own.any(|own| covers(own, path)) || Kept::of(path, rule) == Kept::Nothing
     };
     let paths = later.mask.iter().map(|mask| mask.path.as_str());
-    let raw = Vec::from_iter(paths.filter(|path| !is_decided(path)));
+    let exposed = Vec::from_iter(paths.filter(|path| !is_covered(path)));
 
-    let what = if !raw.is_empty() {
-        format!("the mask of {}", raw.join(", "))
-    } else if !later.only.is_empty() && rule.only.is_empty() && !is_decided(ANY) {
+    let what = if !exposed.is_empty() {
+        format!("the mask of {}", exposed.join(", "))
+    } else if !later.only.is_empty() && rule.only.is_empty() && !is_covered(ANY) {
         "`only`".to_owned()
     } else {
         return None;

@@ -24,26 +24,26 @@ const LETTERS: &[u8; 16] = b"bdfgjkmnpqrtvwxz";
 /// The key that a secret gives.
 #[derive(Clone)]
 pub(super) struct Key {
-    of_values: [u8; 32],
+    value_key: [u8; 32],
     /// An integer takes eight rounds, and for so short an input SipHash is several times as fast as BLAKE3.
-    of_rounds: SipHasher24,
-    /// Version 1 takes a string for its bytes, and version 2 for what it means.
+    round_key: SipHasher24,
+    /// Version 1 hashes the bytes of a string. Version 2 also preserves its case, and recognises ids that are written as text.
     is_version_2: bool,
 }
 
 impl Key {
     pub fn of(rules: &RestoreRules) -> Key {
         let secret = rules.secret.as_ref().map_or("", |secret| &secret.0);
-        let of_rounds = blake3::derive_key("headwater restore masks 1 integers", secret.as_bytes());
+        let round_key = blake3::derive_key("headwater restore masks 1 integers", secret.as_bytes());
         Key {
-            of_values: blake3::derive_key("headwater restore masks 1", secret.as_bytes()),
-            of_rounds: SipHasher24::new_with_key(&std::array::from_fn(|n| of_rounds[n])),
+            value_key: blake3::derive_key("headwater restore masks 1", secret.as_bytes()),
+            round_key: SipHasher24::new_with_key(&std::array::from_fn(|n| round_key[n])),
             is_version_2: rules.is_version_2(),
         }
     }
 
     fn hash(&self, bytes: &[u8]) -> [u8; 32] {
-        *blake3::keyed_hash(&self.of_values, bytes).as_bytes()
+        *blake3::keyed_hash(&self.value_key, bytes).as_bytes()
     }
 
     /// Appends the pseudonym of a value, which has the same type. `None` if that type has none.
@@ -59,11 +59,11 @@ impl Key {
                 out.extend_from_slice(&self.uuid(bytes));
             }
             kind::INT32 => {
-                let number = self.permuted(i32::from_le_bytes(value.value.try_into().ok()?).into());
+                let number = self.permute(i32::from_le_bytes(value.value.try_into().ok()?).into());
                 out.extend_from_slice(&i32::try_from(number).ok()?.to_le_bytes());
             }
             kind::INT64 => {
-                let number = self.permuted(i64::from_le_bytes(value.value.try_into().ok()?));
+                let number = self.permute(i64::from_le_bytes(value.value.try_into().ok()?));
                 out.extend_from_slice(&number.to_le_bytes());
             }
             kind::DOUBLE => {
@@ -72,7 +72,7 @@ impl Key {
                 if !is_integer {
                     return None;
                 }
-                let number = self.permuted(number as i64) as f64;
+                let number = self.permute(number as i64) as f64;
                 out.extend_from_slice(&number.to_le_bytes());
             }
             _ => return None,
@@ -90,6 +90,7 @@ impl Key {
             return None;
         }
 
+        // A BSON string is four bytes of length, which are filled in below, the text, and a zero.
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
         if self.is_version_2
@@ -119,7 +120,7 @@ impl Key {
         let start = out.len();
         let lower = text.to_lowercase();
         if domain.is_empty()
-            && let Some(id) = self.of_id_text(&lower)
+            && let Some(id) = self.id_pseudonym(&lower)
         {
             out.extend_from_slice(id.as_bytes());
         } else {
@@ -145,7 +146,7 @@ impl Key {
     }
 
     /// For the text of an integer, an ObjectId or a UUID: the text of the pseudonym of that id.
-    fn of_id_text(&self, text: &str) -> Option<String> {
+    fn id_pseudonym(&self, text: &str) -> Option<String> {
         match text.len() {
             24 => Some(hex::encode(&self.hash(&ObjectId::parse_str(text).ok()?.bytes())[..12])),
             32 => Some(hex::encode(self.uuid(&hex::decode(text).ok()?))),
@@ -153,7 +154,7 @@ impl Key {
             _ => {
                 // Otherwise "007" and "7" would collide.
                 let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text)?;
-                Some(self.permuted(number).to_string())
+                Some(self.permute(number).to_string())
             }
         }
     }
@@ -167,7 +168,7 @@ impl Key {
     }
 
     /// Another integer with the same sign. No two have the same one, so unique indexes hold.
-    fn permuted(&self, number: i64) -> i64 {
+    fn permute(&self, number: i64) -> i64 {
         let is_negative = number < 0;
         let mut magnitude = if is_negative { !number } else { number } as u64;
         let range = |magnitude: u64| WIDTHS.iter().take_while(|bits| magnitude >> **bits != 0).count();
@@ -194,7 +195,7 @@ impl Key {
             let changed = usize::from(round % 2);
             let mut input = [0, round, bits as u8, is_negative.into(), 0, 0, 0, 0];
             input[4..].copy_from_slice(&(halves[1 - changed] as u32).to_le_bytes());
-            halves[changed] ^= self.of_rounds.hash(&input) & ((1 << widths[changed]) - 1);
+            halves[changed] ^= self.round_key.hash(&input) & ((1 << widths[changed]) - 1);
         }
         halves[0] | halves[1] << widths[0]
     }

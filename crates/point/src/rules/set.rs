@@ -11,7 +11,7 @@ use headwater_query::parse_document_with;
 use super::filter::{Compiler, Origin};
 use super::gridfs::{FILES_ID, Following, files_of};
 use super::path::{covers, overlap};
-use super::precedence::{keeps_all, lost_filter, require_matches, rule_of, switched_off};
+use super::precedence::{keeps_all, lost_filter, lost_masks, require_matches, rule_of};
 use super::rewrite::Rewrite;
 use super::unique;
 use super::validator::Validator;
@@ -27,18 +27,18 @@ pub(super) enum Action {
 }
 
 /// A collection with its rule.
-pub(super) struct Applied {
+pub(super) struct CollectionRule {
     pub name: Namespace,
     pub action: Action,
     /// The number of the rule, or `None` if no rule matches and the setting `others` applies.
     pub rule: Option<usize>,
-    /// For the chunks of GridFS.
+    /// Set if the collection has GridFS chunks that are kept only together with their files.
     pub following: Option<Following>,
-    /// Files are read for their chunks even if the restore leaves them out.
+    /// False for GridFS files that the restore leaves out, and reads only to select their chunks.
     pub is_restored: bool,
 }
 
-impl Applied {
+impl CollectionRule {
     pub fn rewrite(&self) -> Option<&Arc<Rewrite>> {
         match &self.action {
             Action::Rewrite(rewrite) => Some(rewrite),
@@ -52,7 +52,7 @@ impl Applied {
         has_filter || self.following.is_some() || matches!(self.action, Action::Empty)
     }
 
-    /// Whether it has chunks for which their files decide in place of the filter of its rule.
+    /// Whether its documents are GridFS chunks that are selected by their files alone, although its rule has a filter.
     pub fn ignores_filter(&self) -> bool {
         let has_filter = self.rewrite().is_some_and(|rewrite| rewrite.filter.is_some());
         has_filter && self.following.is_some_and(|following| !following.has_own_filter)
@@ -82,10 +82,10 @@ impl std::fmt::Debug for Filters {
 /// The rule of every collection that a restore writes.
 #[derive(Default)]
 pub struct RuleSet {
-    pub(super) collections: BTreeMap<CollectionUuid, Applied>,
+    pub(super) collections: BTreeMap<CollectionUuid, CollectionRule>,
     /// The doubts that need no document.
     pub(super) doubts: BTreeSet<String>,
-    /// The doubts that hold if the mask with that number meets integers.
+    /// For each collection, the numbers of masks, each with a doubt that holds only if that mask meets an integer.
     pub(super) doubts_of_integers: BTreeMap<Namespace, Vec<(usize, String)>>,
     /// Whether a doubt is an error.
     pub is_strict: bool,
@@ -127,7 +127,7 @@ impl RuleSet {
         for item in &items {
             if let (Some(chunks), Some(files)) = (&item.data, files_of(item, all)) {
                 builder
-                    .follow(chunks, files)
+                    .tie_chunks_to_files(chunks, files)
                     .map_err(|error| format!("{}: {error}", files.namespace))?;
             }
         }
@@ -165,7 +165,7 @@ impl RuleSet {
         )
     }
 
-    fn uuids(&self, is_wanted: impl Fn(&Applied) -> bool) -> BTreeSet<CollectionUuid> {
+    fn uuids(&self, is_wanted: impl Fn(&CollectionRule) -> bool) -> BTreeSet<CollectionUuid> {
         let wanted = self.collections.iter().filter(|(_, applied)| is_wanted(applied));
         wanted.map(|(uuid, _)| *uuid).collect()
     }
@@ -194,9 +194,9 @@ impl RuleSet {
     /// The rules for a plan, before they are tried.
     pub fn view(&self, rules: &RestoreRules) -> RulesView {
         let restored = || self.collections.values().filter(|applied| applied.is_restored);
-        let planned = |applied: &Applied| PlannedRule {
+        let planned = |applied: &CollectionRule| PlannedRule {
             namespace: applied.name.to_string(),
-            rule: described(applied, rules),
+            rule: describe_rule(applied, rules),
             example: None,
             documents_read: None,
             documents_kept: None,
@@ -204,7 +204,7 @@ impl RuleSet {
         let mut collections = Vec::from_iter(restored().map(planned));
         collections.sort_by(|a, b| a.namespace.cmp(&b.namespace));
 
-        let loses_fields = |applied: &Applied| applied.rewrite().is_some_and(|rule| rule.only.is_some());
+        let loses_fields = |applied: &CollectionRule| applied.rewrite().is_some_and(|rule| rule.only.is_some());
         RulesView {
             digest: super::digest(rules),
             is_filtered: restored().any(|applied| applied.is_filtered() || loses_fields(applied)),
@@ -216,14 +216,14 @@ impl RuleSet {
 }
 
 /// Collections with the same rule, collation and `metaField` share a [`Rewrite`].
-type Sharing = (Option<usize>, Vec<u8>, Option<String>);
+type RewriteKey = (Option<usize>, Vec<u8>, Option<String>);
 
 struct Builder<'a> {
     rules: &'a RestoreRules,
     /// One for each rule.
     patterns: Vec<Pattern>,
     compiler: Compiler<'a>,
-    shared: BTreeMap<Sharing, Arc<Rewrite>>,
+    shared: BTreeMap<RewriteKey, Arc<Rewrite>>,
     set: RuleSet,
 }
 
@@ -238,7 +238,7 @@ impl Builder<'_> {
             (None, OtherCollections::Empty | OtherCollections::Reject) => Action::Empty,
         };
 
-        let applied = Applied {
+        let applied = CollectionRule {
             name: item.from.clone(),
             action,
             rule,
@@ -269,17 +269,17 @@ impl Builder<'_> {
         let rule = &rules.rules[number];
         for (later, pattern) in rules.rules.iter().zip(&self.patterns).skip(number + 1) {
             if item.owner.is_none() && pattern.matches(&item.from) {
-                self.set.doubts.extend(switched_off(rule, later));
+                self.set.doubts.extend(lost_masks(rule, later));
                 self.set.doubts.extend(lost_filter(&item.from, rule, later));
             }
         }
 
-        // `{}` must settle the doubt about a lost filter even where other filters are rejected.
-        let is_restricted = item.is_encrypted() || item.owner.is_some() || matches!(item.kind, Kind::TimeSeries);
+        // The doubt about a lost filter advises `filter: '{}'`, so even collections that reject other filters must accept that.
+        let restricts_filters = item.is_encrypted() || item.owner.is_some() || matches!(item.kind, Kind::TimeSeries);
         let is_unfiltered = rule
             .filter
             .as_deref()
-            .is_none_or(|filter| is_restricted && keeps_all(filter));
+            .is_none_or(|filter| restricts_filters && keeps_all(filter));
         if is_unfiltered && rule.only.is_empty() && rule.mask.is_empty() {
             return Ok(Action::Keep);
         }
@@ -295,7 +295,7 @@ impl Builder<'_> {
         for doubt in unique::check(rule, data, rules.is_version_2())? {
             self.set.doubts.insert(format!("{}: {doubt}", item.from));
         }
-        let of_integers = unique::beside_spared(rule, data);
+        let of_integers = unique::collisions_with_spared(rule, data);
         self.set.doubts_of_integers.insert(item.from.clone(), of_integers);
         self.set.validators.extend(Validator::of(item, rule));
         self.rewrite(Some(number), data, meta_field).map(Action::Rewrite)
@@ -322,8 +322,15 @@ impl Builder<'_> {
         Ok(self.shared.entry(key).or_insert(Arc::new(rewrite)).clone())
     }
 
-    /// Lets chunks follow their files, if a filter would separate them.
-    fn follow(&mut self, chunks: &PointInTimeCollection, files: &PointInTimeCollection) -> Result<(), String> {
+    /// Keeps only the GridFS chunks of the files that are kept, if a filter would otherwise separate them.
+    ///
+    /// For example, a rule for `app.fs.*` with the filter `{filename: "a"}` matches both collections, but no chunk has a
+    /// `filename`. So the chunks ignore that filter. They obey one that names `files_id`, or whose rule does not match the files.
+    fn tie_chunks_to_files(
+        &mut self,
+        chunks: &PointInTimeCollection,
+        files: &PointInTimeCollection,
+    ) -> Result<(), String> {
         let Some(applied) = self.set.collections.get(&chunks.uuid) else {
             return Ok(());
         };
@@ -333,10 +340,11 @@ impl Builder<'_> {
         }
 
         let rule = applied.rule;
-        let is_wide = rule.is_some_and(|number| self.patterns[number].matches(&files.namespace));
+        let rule_matches_files_too = rule.is_some_and(|number| self.patterns[number].matches(&files.namespace));
         let filter = applied.rewrite().and_then(|rewrite| rewrite.filter.as_ref());
-        let has_own_filter = filter.is_some_and(|filter| !is_wide || filter.comparisons.0.contains_key(FILES_ID));
-        let has_foreign_filter = filter.is_some() && !has_own_filter;
+        let has_own_filter =
+            filter.is_some_and(|filter| !rule_matches_files_too || filter.comparisons.0.contains_key(FILES_ID));
+        let has_filter_for_files = filter.is_some() && !has_own_filter;
 
         let rule_of_files = self
             .patterns
@@ -348,13 +356,13 @@ impl Builder<'_> {
             None if has_own_filter && rule_of_files == rule => false,
             None => rule_of_files.is_some_and(|number| self.rules.rules[number].filter.is_some()),
         };
-        let would_separate = loses_files || has_foreign_filter;
+        let would_separate = loses_files || has_filter_for_files;
         if !would_separate || matches!(applied.action, Action::Empty) {
             return Ok(());
         }
 
         if restored_files.is_none() {
-            let only_read = Applied {
+            let only_read = CollectionRule {
                 name: files.namespace.clone(),
                 action: Action::Rewrite(self.rewrite(rule_of_files, files, None)?),
                 rule: rule_of_files,
@@ -364,7 +372,7 @@ impl Builder<'_> {
             self.set.collections.insert(files.uuid, only_read);
         }
 
-        let following = Applied {
+        let following = CollectionRule {
             name: chunks.namespace.clone(),
             action: Action::Rewrite(self.rewrite(rule, chunks, None)?),
             rule,
@@ -380,8 +388,8 @@ impl Builder<'_> {
 }
 
 /// The doubt about files that would not find their chunks. Contents that the rules withhold are never added unasked.
-fn doubt_of_lost_chunks(chunks: &Applied, files: &Applied, rules: &RestoreRules) -> Option<String> {
-    let mask_at = |applied: &Applied, path: &str| {
+fn doubt_of_lost_chunks(chunks: &CollectionRule, files: &CollectionRule, rules: &RestoreRules) -> Option<String> {
+    let mask_at = |applied: &CollectionRule, path: &str| {
         let mask = rules.rules[applied.rule?]
             .mask
             .iter()
@@ -444,7 +452,7 @@ fn reads_only(filter: &RawDocument, field: &str) -> bool {
 }
 
 /// What becomes of a collection, for people.
-fn described(applied: &Applied, rules: &RestoreRules) -> String {
+fn describe_rule(applied: &CollectionRule, rules: &RestoreRules) -> String {
     let mut rule = match applied.action {
         Action::Keep => return "unchanged".to_owned(),
         Action::Empty => return "no documents".to_owned(),

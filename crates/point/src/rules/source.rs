@@ -10,20 +10,20 @@ use headwater_oplog::raw;
 use headwater_query::QueryError;
 use parking_lot::Mutex;
 
-use super::doubts::{Tally, Tried};
+use super::doubts::{RuleRun, Tally};
 use super::gridfs::{FILES_ID, FileId};
 use super::set::{Action, RuleSet};
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
-/// This stands for the errors of the query language, which quote values.
-const FAILED: &str = "the rule fails on a document; `query` with the same filter shows why";
+/// The message that replaces an error of the query language, since that may quote a value which the rules must hide.
+const QUERY_FAILED: &str = "the rule fails on a document; `query` with the same filter shows why";
 
 /// The documents of a source that rules keep, masked. Collections of the server itself have no rule.
 pub struct Ruled {
     source: Arc<dyn Source>,
     /// The rule of each collection.
     pub rules: RuleSet,
-    /// The collections that were read from their first document to their last.
+    /// The counts of the collections that were read from their first document to their last.
     tallies: Mutex<BTreeMap<CollectionUuid, Tally>>,
 }
 
@@ -34,7 +34,8 @@ impl Ruled {
         let ruled = Ruled::unmeasured(source, rules);
         for collection in ruled.source.collections() {
             if collection.is_capped() && masked.contains(&collection.uuid) {
-                ruled.tried_whole(collection.uuid).await?;
+                // This records the size after masking in `tallies`, from which `collections` reports it.
+                ruled.run_to_end(collection.uuid).await?;
             }
         }
         Ok(ruled)
@@ -61,48 +62,52 @@ impl Ruled {
         applied.is_some_and(|applied| applied.rule.is_none()) && !self.affects(uuid)
     }
 
-    /// What the rules make of one document; `None` if they leave it out. Chunks do not follow their files here.
+    /// What the rules make of one document; `None` if they leave it out. A GridFS chunk is not checked against its file.
     pub fn document(&self, uuid: CollectionUuid, doc: Bytes) -> Result<Option<Bytes>, SourceError> {
-        let Some(tried) = self.untried(uuid) else {
-            return Ok((!self.affects(uuid)).then_some(doc));
+        let Some(run) = self.new_run(uuid) else {
+            // The rule looks at no document: it either empties the collection, or keeps it as it is.
+            return Ok(if self.affects(uuid) { None } else { Some(doc) });
         };
-        let applied = tried.applied;
+
+        // The row is passed in below, so this reader needs no rows of its own.
+        let applied = run.applied;
         let mut reader = RuledRows {
             ruled: self,
             uuid,
             is_from_start: false,
             rows: Box::new(NoRows),
             kept_files: None,
-            tried,
+            run,
         };
 
         let row = Row { key: Bytes::new(), doc };
         let mut kept = reader
-            .filter(vec![row])
-            .map_err(|_| rule_error(&applied.name, FAILED))?;
+            .filter_batch(vec![row])
+            .map_err(|_| rule_error(&applied.name, QUERY_FAILED))?;
         reader
-            .rewrite(&mut kept)
+            .project_and_mask(&mut kept)
             .map_err(|reason| rule_error(&applied.name, &reason))?;
         Ok(kept.pop().map(|row| row.doc))
     }
 
-    fn untried(&self, uuid: CollectionUuid) -> Option<Tried<'_>> {
+    /// The rule of a collection with an empty tally; `None` if the collection is kept or emptied as a whole.
+    fn new_run(&self, uuid: CollectionUuid) -> Option<RuleRun<'_>> {
         let applied = self.rules.collections.get(&uuid)?;
         let rewrite = applied.rewrite()?;
-        Some(Tried {
+        Some(RuleRun {
             applied,
             rewrite,
             tally: Tally::new(rewrite),
         })
     }
 
-    /// `None` if the rule of the collection looks at no document.
+    /// Reads a collection through its rule; `None` if that rule looks at no document.
     pub(super) async fn open(
         &self,
         uuid: CollectionUuid,
         after: Option<Bytes>,
     ) -> Result<Option<RuledRows<'_>>, SourceError> {
-        let Some(tried) = self.untried(uuid) else {
+        let Some(run) = self.new_run(uuid) else {
             return Ok(None);
         };
         Ok(Some(RuledRows {
@@ -111,25 +116,25 @@ impl Ruled {
             is_from_start: after.is_none(),
             rows: self.source.rows(uuid, after).await?,
             kept_files: None,
-            tried,
+            run,
         }))
     }
 
     /// The tally of a whole collection. Reads it again unless it was read from start to end, which a resumed restore has not.
-    pub(super) async fn tried_whole(&self, uuid: CollectionUuid) -> Result<Option<Tried<'_>>, SourceError> {
+    pub(super) async fn run_to_end(&self, uuid: CollectionUuid) -> Result<Option<RuleRun<'_>>, SourceError> {
         let known = self.tallies.lock().get(&uuid).cloned();
         if let Some(tally) = known {
-            return Ok(self.untried(uuid).map(|untried| Tried { tally, ..untried }));
+            return Ok(self.new_run(uuid).map(|run| RuleRun { tally, ..run }));
         }
 
         let Some(mut rows) = self.open(uuid, None).await? else {
             return Ok(None);
         };
         while rows.read_batch().await?.is_some() {}
-        Ok(Some(rows.tried))
+        Ok(Some(rows.run))
     }
 
-    /// The sorted ids of the files that their rule keeps, before any mask.
+    /// The sorted ids of the GridFS files that their rule keeps, before any mask.
     async fn kept_files(&self, uuid: CollectionUuid) -> Result<Vec<FileId>, SourceError> {
         let files = self.rules.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
         let mut ids = Vec::new();
@@ -150,7 +155,7 @@ impl Ruled {
 
             for row in batch {
                 let is_kept = files.rewrite().map_or(Ok(true), |rewrite| rewrite.keeps(&row.doc));
-                if is_kept.map_err(|_| rule_error(&files.name, FAILED))? {
+                if is_kept.map_err(|_| rule_error(&files.name, QUERY_FAILED))? {
                     let id = raw::id_of(&row.doc).and_then(FileId::of);
                     ids.push(id.map_err(|error| SourceError::malformed(&files.name, error))?);
                 }
@@ -225,20 +230,21 @@ impl Rows for NoRows {
     }
 }
 
+/// Reads one collection, applies its rule, and counts what the rule meets.
 pub(super) struct RuledRows<'a> {
     ruled: &'a Ruled,
     uuid: CollectionUuid,
     is_from_start: bool,
     rows: Box<dyn Rows + 'a>,
-    /// For chunks that follow their files, from the first batch on.
+    /// For GridFS chunks that are kept only with their files: the sorted ids of the kept files. The first batch loads them.
     kept_files: Option<Vec<FileId>>,
-    pub tried: Tried<'a>,
+    pub run: RuleRun<'a>,
 }
 
 impl RuledRows<'_> {
     /// What the rule keeps of the next batch, which may be nothing; `None` at the end.
     pub async fn read_batch(&mut self) -> Result<Option<Vec<Row>>, SourceError> {
-        let applied = self.tried.applied;
+        let applied = self.run.applied;
         if let Some(following) = applied.following
             && self.kept_files.is_none()
         {
@@ -252,19 +258,21 @@ impl RuledRows<'_> {
             .map_err(|error| without_ids(&applied.name, error))?;
         if batch.is_empty() {
             if self.is_from_start {
-                self.tried.tally.is_whole = true;
-                self.ruled.tallies.lock().insert(self.uuid, self.tried.tally.clone());
+                self.run.tally.is_whole = true;
+                self.ruled.tallies.lock().insert(self.uuid, self.run.tally.clone());
             }
             return Ok(None);
         }
 
-        let mut kept = self.filter(batch).map_err(|_| rule_error(&applied.name, FAILED))?;
-        self.rewrite(&mut kept)
+        let mut kept = self
+            .filter_batch(batch)
+            .map_err(|_| rule_error(&applied.name, QUERY_FAILED))?;
+        self.project_and_mask(&mut kept)
             .map_err(|reason| rule_error(&applied.name, &reason))?;
         Ok(Some(kept))
     }
 
-    fn filter(&mut self, batch: Vec<Row>) -> Result<Vec<Row>, QueryError> {
+    fn filter_batch(&mut self, batch: Vec<Row>) -> Result<Vec<Row>, QueryError> {
         let mut kept = Vec::with_capacity(batch.len());
         for row in batch {
             self.observe(&row.doc)?;
@@ -275,8 +283,9 @@ impl RuledRows<'_> {
         Ok(kept)
     }
 
+    /// Counts a document, and notes the types that it has at the paths of the rule.
     fn observe(&mut self, document: &[u8]) -> Result<(), QueryError> {
-        let Tried { rewrite, tally, .. } = &mut self.tried;
+        let RuleRun { rewrite, tally, .. } = &mut self.run;
         tally.read += 1;
         tally.bytes_read += document.len() as u64;
 
@@ -293,15 +302,19 @@ impl RuledRows<'_> {
             && let Some(file) = raw::find(document, FILES_ID)?
         {
             let has_file = kept_files.binary_search(&FileId::of(file)?).is_ok();
-            if !has_file || self.tried.applied.ignores_filter() {
-                return Ok(has_file);
+            if !has_file {
+                return Ok(false);
+            }
+            if self.run.applied.ignores_filter() {
+                return Ok(true);
             }
         }
-        self.tried.rewrite.keeps(document)
+        self.run.rewrite.keeps(document)
     }
 
-    fn rewrite(&mut self, kept: &mut [Row]) -> Result<(), String> {
-        let Tried { rewrite, tally, .. } = &mut self.tried;
+    /// Applies `only` and the masks. The results share one new buffer, with spare room for pseudonyms that are longer.
+    fn project_and_mask(&mut self, kept: &mut [Row]) -> Result<(), String> {
+        let RuleRun { rewrite, tally, .. } = &mut self.run;
         let size: usize = kept.iter().map(|row| row.doc.len()).sum();
         let mut out = Vec::with_capacity(size + size / 4);
         let mut ranges = Vec::with_capacity(kept.len());
@@ -310,13 +323,13 @@ impl RuledRows<'_> {
         for row in kept.iter() {
             let start = out.len();
             let only = rewrite.only.as_ref().map(|only| only.apply(&row.doc));
-            let only = only.transpose().map_err(|_| FAILED)?;
+            let only = only.transpose().map_err(|_| QUERY_FAILED)?;
             let document = only.as_deref().unwrap_or(&row.doc);
 
             if rewrite.masks.all.is_empty() {
                 out.extend_from_slice(document);
             } else {
-                let is_spared = rewrite.spares(&row.doc).map_err(|_| FAILED)?;
+                let is_spared = rewrite.spares(&row.doc).map_err(|_| QUERY_FAILED)?;
                 tally.spared += u64::from(is_spared);
                 let written = rewrite.masks.write(&mut out, document, is_spared, &mut tally.matches);
                 written.map_err(|error| rewrite.masks.explain(&error))?;

@@ -6,7 +6,7 @@ use headwater_model::CollectionUuid;
 use headwater_model::readable;
 use headwater_protocol::admin::{RulesTrial, RulesView, WARNING};
 
-use super::doubts::{Doubts, Tally, Tried, require_matching_masks};
+use super::doubts::{Doubts, RuleRun, Tally, require_matching_masks};
 use super::set::Action;
 use super::source::Ruled;
 use crate::source::{Source, SourceError};
@@ -30,44 +30,44 @@ impl Ruled {
         waiting.retain(|collection| rewritten.contains(&collection.uuid));
         waiting.sort_by_key(|collection| collection.bytes);
 
-        let mut all = Vec::new();
+        let mut runs = Vec::new();
         for (done, collection) in waiting.iter().enumerate() {
             let Some(mut rows) = self.open(collection.uuid, None).await? else {
                 continue;
             };
             let share = budget / (waiting.len() - done) as u64;
             while rows.read_batch().await?.is_some() {
-                if rows.tried.tally.bytes_read > share && rows.tried.unmatched_mask().is_none() {
+                if rows.run.tally.bytes_read > share && rows.run.unmatched_mask().is_none() {
                     break;
                 }
             }
-            budget = budget.saturating_sub(rows.tried.tally.bytes_read);
-            all.push(rows.tried);
+            budget = budget.saturating_sub(rows.run.tally.bytes_read);
+            runs.push(rows.run);
         }
 
-        require_matching_masks(&all).map_err(SourceError::Rule)?;
-        let doubts = self.doubts(&all).map_err(SourceError::Rule)?;
-        describe(&all, doubts, view);
+        require_matching_masks(&runs).map_err(SourceError::Rule)?;
+        let doubts = self.doubts(&runs).map_err(SourceError::Rule)?;
+        add_findings(&runs, doubts, view);
         Ok(())
     }
 
     /// The remarks of a restore that has ended: its doubts, and what was kept and changed. In version 2, a doubt fails it.
     pub async fn conclude(&self) -> Result<Vec<String>, SourceError> {
-        let mut all = Vec::new();
+        let mut runs = Vec::new();
         for uuid in self.rules.rewritten() {
-            all.extend(self.tried_whole(uuid).await?);
+            runs.extend(self.run_to_end(uuid).await?);
         }
 
         let doubts = self
-            .doubts(&all)
+            .doubts(&runs)
             .map_err(|doubts| SourceError::Rule(format!("{FAILED_BY_DOUBT}: {doubts}")))?;
-        let warnings = abridged(&doubts.settled)
+        let warnings = abridge(&doubts.settled)
             .into_iter()
             .map(|doubt| format!("{WARNING}{doubt}"));
 
-        all.retain(|tried| tried.applied.is_restored);
-        all.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
-        Ok(warnings.chain(self.counts(&all)).collect())
+        runs.retain(|run| run.applied.is_restored);
+        runs.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
+        Ok(warnings.chain(self.count_lines(&runs)).collect())
     }
 
     /// Reads one collection until it has shown every mask that it must have, and fails if it does not.
@@ -75,8 +75,8 @@ impl Ruled {
         let Some(mut rows) = self.open(uuid, None).await? else {
             return Ok(());
         };
-        while rows.tried.unmatched_mask().is_some() && rows.read_batch().await?.is_some() {}
-        require_matching_masks(&[rows.tried]).map_err(SourceError::Rule)
+        while rows.run.unmatched_mask().is_some() && rows.read_batch().await?.is_some() {}
+        require_matching_masks(&[rows.run]).map_err(SourceError::Rule)
     }
 
     /// Fails if the rules are strict, and the definitions alone raise a doubt about them.
@@ -84,30 +84,30 @@ impl Ruled {
         self.doubts(&[]).map(drop).map_err(SourceError::Rule)
     }
 
-    fn doubts(&self, all: &[Tried<'_>]) -> Result<Doubts, String> {
-        let mut doubts = Doubts::of(all);
+    fn doubts(&self, runs: &[RuleRun<'_>]) -> Result<Doubts, String> {
+        let mut doubts = Doubts::of(runs);
         doubts.settled.splice(..0, self.rules.doubts.iter().cloned());
 
-        for tried in all {
-            let name = &tried.applied.name;
+        for run in runs {
+            let name = &run.applied.name;
             for (mask, doubt) in self.rules.doubts_of_integers.get(name).into_iter().flatten() {
-                if tried.tally.matches[*mask].has_integers {
+                if run.tally.matches[*mask].has_integers {
                     doubts.settled.push(format!("{name}: {doubt}"));
                 }
             }
         }
 
         if self.rules.is_strict && !doubts.settled.is_empty() {
-            return Err(abridged(&doubts.settled).join("\n"));
+            return Err(abridge(&doubts.settled).join("\n"));
         }
         Ok(doubts)
     }
 
     /// The lines that count what was kept and masked. The documents of a time series are its buckets.
-    fn counts(&self, all: &[Tried<'_>]) -> Vec<String> {
+    fn count_lines(&self, runs: &[RuleRun<'_>]) -> Vec<String> {
         let has_masks = !self.rules.masked().is_empty();
-        let counted = |some: &[Tried<'_>]| {
-            let sum = |count: fn(&Tally) -> u64| some.iter().map(|tried| count(&tried.tally)).sum::<u64>();
+        let count_line = |runs: &[RuleRun<'_>]| {
+            let sum = |count: fn(&Tally) -> u64| runs.iter().map(|run| count(&run.tally)).sum::<u64>();
             let mut line = format!(
                 "kept {} of {} documents",
                 sum(|tally| tally.kept),
@@ -121,9 +121,9 @@ impl Ruled {
             }
             line
         };
-        let mut lines = vec![format!("the rules {}", counted(all))];
+        let mut lines = vec![format!("the rules {}", count_line(runs))];
 
-        let emptied = all.iter().filter(|tried| tried.tally.kept == 0 && tried.tally.read > 0);
+        let emptied = runs.iter().filter(|run| run.tally.kept == 0 && run.tally.read > 0);
         let others = self
             .rules
             .collections
@@ -131,7 +131,7 @@ impl Ruled {
             .filter(|applied| matches!(applied.action, Action::Empty));
         let mut empty = Vec::from_iter(
             emptied
-                .map(|tried| tried.applied)
+                .map(|run| run.applied)
                 .chain(others)
                 .map(|applied| &applied.name),
         );
@@ -143,16 +143,12 @@ impl Ruled {
             ));
         }
 
-        if all.len() > 1 {
-            for tried in all
-                .iter()
-                .filter(|tried| tried.tally.kept > 0)
-                .take(COLLECTIONS_COUNTED)
-            {
+        if runs.len() > 1 {
+            for run in runs.iter().filter(|run| run.tally.kept > 0).take(COLLECTIONS_COUNTED) {
                 lines.push(format!(
                     "{}: {}",
-                    tried.applied.name,
-                    counted(std::slice::from_ref(tried))
+                    run.applied.name,
+                    count_line(std::slice::from_ref(run))
                 ));
             }
         }
@@ -160,7 +156,7 @@ impl Ruled {
     }
 }
 
-fn abridged(doubts: &[String]) -> Vec<String> {
+fn abridge(doubts: &[String]) -> Vec<String> {
     let mut first = Vec::from_iter(doubts.iter().take(DOUBTS_LISTED).cloned());
     if let more @ 1.. = doubts.len() - first.len() {
         first.push(format!("and {more} more doubts"));
@@ -168,10 +164,10 @@ fn abridged(doubts: &[String]) -> Vec<String> {
     first
 }
 
-fn describe(all: &[Tried<'_>], doubts: Doubts, view: &mut RulesView) {
-    let by_name = BTreeMap::from_iter(all.iter().map(|tried| (tried.applied.name.to_string(), tried)));
+fn add_findings(runs: &[RuleRun<'_>], doubts: Doubts, view: &mut RulesView) {
+    let by_name = BTreeMap::from_iter(runs.iter().map(|run| (run.applied.name.to_string(), run)));
     for planned in &mut view.collections {
-        let Some(Tried { rewrite, tally, .. }) = by_name.get(&planned.namespace) else {
+        let Some(RuleRun { rewrite, tally, .. }) = by_name.get(&planned.namespace) else {
             continue;
         };
 
@@ -184,8 +180,8 @@ fn describe(all: &[Tried<'_>], doubts: Doubts, view: &mut RulesView) {
     }
 
     view.trial = Some(RulesTrial {
-        documents_read: all.iter().map(|tried| tried.tally.read).sum(),
-        is_complete: all.iter().all(|tried| tried.tally.is_whole),
+        documents_read: runs.iter().map(|run| run.tally.read).sum(),
+        is_complete: runs.iter().all(|run| run.tally.is_whole),
         doubts: doubts.settled,
         open_doubts: doubts.open,
     });

@@ -52,7 +52,7 @@ pub(super) fn check(
 
 /// The masks whose pseudonyms share a unique index with the raw values of spared documents, by number. Each has the doubt that
 /// holds if it meets integers, which are few enough to collide.
-pub(super) fn beside_spared(rule: &RestoreRule, data: &PointInTimeCollection) -> Vec<(usize, String)> {
+pub(super) fn collisions_with_spared(rule: &RestoreRule, data: &PointInTimeCollection) -> Vec<(usize, String)> {
     let mut doubts = Vec::new();
     if rule.spare.is_none() {
         return doubts;
@@ -105,6 +105,7 @@ impl UniqueIndex<'_> {
         self.rule.mask.iter().filter(move |mask| overlap(&mask.path, path))
     }
 
+    /// Whether the rule gives all indexed documents the same value at `key`, by setting it or by removing it.
     fn becomes_constant(&self, key: &str) -> bool {
         let is_sparse = truthy(self.definition, "sparse") && self.keys().count() == 1;
         let skips_missing = is_sparse || self.partial_filter().is_some_and(|filter| filter.contains_key(key));
@@ -112,7 +113,7 @@ impl UniqueIndex<'_> {
         let is_set = self.masks_at(key).any(|mask| matches!(mask.with, MaskKind::Set(_)));
         let is_removed =
             Kept::of(key, self.rule) != Kept::All || self.masks_at(key).any(|mask| mask.with == MaskKind::Remove);
-        is_set || is_removed && !skips_missing
+        is_set || (is_removed && !skips_missing)
     }
 
     /// Whether the value at a path stays, but without something that told it from others.
@@ -134,6 +135,7 @@ impl UniqueIndex<'_> {
             })
     }
 
+    /// Whether the rule can make a document satisfy one condition of the partial filter that it failed before.
     fn can_become_true(&self, path: &str, condition: &Bson) -> bool {
         let operators = match condition {
             Bson::Document(operators) if operators.keys().any(|name| name.starts_with('$')) => operators.clone(),
@@ -154,8 +156,8 @@ impl UniqueIndex<'_> {
                 let below = path.split('.').skip(mask.path.split('.').count());
                 let below = String::from_iter(below.flat_map(|name| [".", name]));
                 // A value is set only where the field exists.
-                let stays = below.is_empty() && has_only(&["$exists"]);
-                !stays
+                let keeps_outcome = below.is_empty() && has_only(&["$exists"]);
+                !keeps_outcome
                     && parse_value(text).is_ok_and(|value| self.may_match(&below, condition, &rawdoc! { "v": value }))
             }
             MaskKind::Hash | MaskKind::Email => operators
@@ -179,6 +181,7 @@ impl UniqueIndex<'_> {
     /// Whether a pseudonym can satisfy a condition that its value did not. It keeps the type of its value,
     /// and an integer also keeps its sign and its width.
     fn pseudonym_can_cross(&self, operator: &str, bound: &Bson) -> bool {
+        // The ends of the ranges that the pseudonym of an integer never leaves.
         const LOWEST: [i64; 3] = [0, i32::MIN as i64, i64::MIN];
         const HIGHEST: [i64; 3] = [-1, i32::MAX as i64, i64::MAX];
         let integer = bound.as_i64().or(bound.as_i32().map(i64::from));

@@ -23,7 +23,8 @@ impl Validator {
         let options = &item.data.as_ref()?.options;
         let level = options.get_str("validationLevel").unwrap_or_default();
         let action = options.get_str("validationAction").unwrap_or_default();
-        if item.kind != Kind::Collection || level == "off" || rule.mask.is_empty() && rule.only.is_empty() {
+        let changes_fields = !rule.mask.is_empty() || !rule.only.is_empty();
+        if item.kind != Kind::Collection || level == "off" || !changes_fields {
             return None;
         }
 
@@ -45,6 +46,7 @@ impl Validator {
     }
 }
 
+/// A `$jsonSchema` without its conditions on the fields that the rule leaves unchanged.
 fn schema_of_changed(schema: &Document, rule: &RestoreRule) -> Document {
     let mut schema = schema.clone();
 
