@@ -198,7 +198,7 @@ impl StatusViews {
             own.map(|range| range.range).collect()
         });
         match of_config().next() {
-            Some((_, config)) => hidden::offered(whole, config, &members).await,
+            Some((_, config)) => hidden::remove_unresolvable(whole, config, &members).await,
             None => Ok(whole),
         }
     }

@@ -109,6 +109,7 @@ pub(super) async fn describe(
         view.remarks
             .extend(needed.iter().flat_map(|collection| collection.uneven_indexes()));
     }
+    // A user who asks for a single collection learns how it was distributed.
     if let ([only], [_]) = (&needed[..], &selected.items[..])
         && !request.include.is_empty()
         && only.definition.namespace.db != "admin"
@@ -154,7 +155,7 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
         .chain(shards.filter(|shard| *shard != CONFIG_SHARD))
         .collect();
 
-    let is_for = |target: &str, member: &str| {
+    let names_member = |target: &str, member: &str| {
         let shard = if target == config {
             None
         } else {
@@ -162,18 +163,20 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
         };
         shard.unwrap_or(target) == member
     };
-    let count = |member: &str| targets.iter().filter(|target| is_for(target, member)).count();
-    let listed = |names: &[&str], test: &dyn Fn(&str) -> bool| {
+    let count = |member: &str| targets.iter().filter(|target| names_member(target, member)).count();
+    let join_matching = |names: &[&str], test: &dyn Fn(&str) -> bool| {
         let found: Vec<&str> = names.iter().copied().filter(|name| test(name)).collect();
         (!found.is_empty()).then(|| found.join(", "))
     };
 
     let all = members.join(", ");
-    let message = if let Some(missing) = listed(&members, &|member| count(member) == 0) {
+    let message = if let Some(missing) = join_matching(&members, &|member| count(member) == 0) {
         format!("no target is specified for {missing}: each of {all} needs one")
-    } else if let Some(twice) = listed(&members, &|member| count(member) > 1) {
+    } else if let Some(twice) = join_matching(&members, &|member| count(member) > 1) {
         format!("{twice} is specified both by its shard and by its replica set; omit one")
-    } else if let Some(unknown) = listed(targets, &|target| !members.iter().any(|member| is_for(target, member))) {
+    } else if let Some(unknown) = join_matching(targets, &|target| {
+        !members.iter().any(|member| names_member(target, member))
+    }) {
         format!("the cluster had no {unknown} then; its members were {all}")
     } else {
         return Ok(());

@@ -15,8 +15,8 @@ use super::request::selection;
 /// How many ranges an error names.
 const RANGES_NAMED: usize = 8;
 
-/// The source of one replica set as a request reads it. `shard` is empty unless it is a part of a cluster.
-pub(super) fn as_requested(
+/// Lets the source of one replica set skip lost ranges, if the request asks for that. `shard` is empty unless it is a shard.
+pub(super) fn skip_damage_if_requested(
     source: Arc<dyn Source>,
     shard: &str,
     request: &RestoreRequest,

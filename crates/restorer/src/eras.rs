@@ -15,12 +15,12 @@ use headwater_point::routing::history::Watched;
 use headwater_protocol::admin::{At, Range};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-use super::expiry::{retry_if_expired, with_cause};
+use super::expiry::{attribute_to_expiry, retry_if_expired};
 use super::history::steps;
 use super::inventory::inventory;
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
-use super::shared::{joined, shared};
+use super::shared::{coalesce, intersect};
 use crate::not_restorable::not_restorable;
 
 /// The shards of a cluster at an instant of its config servers.
@@ -29,14 +29,14 @@ pub(crate) async fn shards_at(config: &ReplicaSetContext, plan: &Plan) -> Result
 }
 
 /// One incarnation of the config servers.
-struct Stored<'a> {
+struct ConfigBackup<'a> {
     config: &'a ReplicaSetContext,
     incarnation: Incarnation,
     bases: Vec<Base>,
     ranges: Vec<ContiguousRange>,
 }
 
-impl Stored<'_> {
+impl ConfigBackup<'_> {
     fn plan(&self, at: Ts) -> Result<Plan, RequestError> {
         plan(&self.bases, &self.ranges, self.incarnation, &Wanted::Position(at)).map_err(not_restorable)
     }
@@ -48,6 +48,7 @@ impl Stored<'_> {
     /// Continues eras up to an instant. Where the shards differ between two images, a bisection finds the neighbouring ones,
     /// so that only the oplog between those is read.
     async fn continue_to(&self, eras: &mut Vec<Era>, end: Ts) -> Result<(), RequestError> {
+        // A stack of instants with their shards, the earliest on top. The eras are complete up to the end of their last one.
         let mut pending = vec![(end, self.shards(end).await?)];
         while let (Some(last), Some((to, shards))) = (eras.last_mut(), pending.last()) {
             let from = last.to;
@@ -78,7 +79,7 @@ impl Stored<'_> {
     }
 }
 
-/// Continues eras up to an instant with these shards, before which nothing has changed.
+/// Records that the cluster has `shards` at `at`. The last era must have lasted until just before that.
 fn extend(eras: &mut Vec<Era>, at: Ts, shards: Shards) {
     match eras.last_mut() {
         Some(last) if last.shards == shards => last.to = at,
@@ -99,8 +100,8 @@ fn extend(eras: &mut Vec<Era>, at: Ts, shards: Shards) {
 async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
     let attempt = || async {
         let before = config.ctx.control.state();
-        let found = find(config, range).await;
-        found.map_err(|error| with_cause(error, &before, [config]))
+        let found = find_eras(config, range).await;
+        found.map_err(|error| attribute_to_expiry(error, &before, [config]))
     };
 
     let mut eras = retry_if_expired(attempt).await?;
@@ -138,12 +139,12 @@ async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<V
 }
 
 /// The eras from the begin of a range, at least up to its end.
-async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
+async fn find_eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
     let key = (config.repository.replica_set().clone(), range.incarnation);
     let incarnation = range.incarnation;
     let (mut bases, ranges, _) = inventory(config).await?;
     bases.retain(|base| base.incarnation == incarnation);
-    let stored = Stored {
+    let stored = ConfigBackup {
         config,
         incarnation,
         bases,
@@ -169,9 +170,9 @@ pub fn cluster_ranges(eras: &[Era], ranges_of: impl Fn(&str) -> Vec<Range>) -> V
             to: era.to.into(),
         }];
         let sets = era.shards.sets.values();
-        sets.fold(all, |common, set| shared(&common, &ranges_of(set)))
+        sets.fold(all, |common, set| intersect(&common, &ranges_of(set)))
     };
-    joined(eras.iter().flat_map(of_era).collect())
+    coalesce(eras.iter().flat_map(of_era).collect())
 }
 
 /// Translates an instant into the one snapshot or cluster time that all members are restored to.
@@ -180,11 +181,11 @@ pub async fn cluster_time(members: &Members, at: &At) -> Result<At, RequestError
         At::Position(_) => Ok(at.clone()),
         At::Snapshot(id) => {
             let state = members.config.ctx.control.state();
-            let is_alone = |set: &&std::sync::Arc<ReplicaSetContext>| {
+            let has_own_snapshot = |set: &&std::sync::Arc<ReplicaSetContext>| {
                 let snapshot = state.snapshots.get(&(set.id.clone(), id.clone()));
                 snapshot.is_some_and(|snapshot| snapshot.checkpoint.is_none())
             };
-            match members.sets.values().find(is_alone) {
+            match members.sets.values().find(has_own_snapshot) {
                 Some(set) => Err(refused(format!(
                     "snapshot {id} has only the member {0}: specify {0} instead of the cluster, or choose a snapshot \
                      of the cluster",

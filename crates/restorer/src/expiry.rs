@@ -30,7 +30,7 @@ where
 }
 
 /// Turns `NotFound` into `ImageExpired` if one of these replica sets has released an image or oplog since `before`.
-pub(crate) fn with_cause<'a>(
+pub(crate) fn attribute_to_expiry<'a>(
     error: RequestError,
     before: &State,
     sets: impl IntoIterator<Item = &'a ReplicaSetContext>,

@@ -68,7 +68,7 @@ pub(crate) async fn build(
     }
 }
 
-/// An image that has merely expired is no reason for a long replay: a new plan finds its successor.
+/// Whether an error suggests that the image is damaged. If it has merely expired, a new plan is cheaper than a long replay.
 fn may_be_damage(set: &ReplicaSetContext, plan: &Plan, error: &RequestError) -> bool {
     match error.kind {
         RequestErrorKind::Internal => true,

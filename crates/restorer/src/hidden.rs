@@ -2,6 +2,9 @@
 //!
 //! An instant inside a rename or a drop needs the oplog of all members since that operation began. If the backup of a member begins
 //! in the middle of it, after a resync or a gap, the cluster is restorable again when the operation has ended.
+//!
+//! For example, a rename runs from 10 to 14, and the backup of one shard begins at 12. Then 12 and 13 are hidden, and the
+//! timeline *resumes* at 14.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,10 +20,11 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use super::history::steps;
 use super::materialize::definitions_at;
 use super::plan::plan_at;
-use super::shared::shared;
+use super::shared::intersect;
 
-/// The ranges of a whole cluster without these instants. `members` has each range of a member, with its backup.
-pub async fn offered(
+/// Removes the instants that the header describes from the ranges of a `whole` cluster. `members` has each restorable range of
+/// each member, with that member's backup.
+pub async fn remove_unresolvable(
     mut whole: Vec<Range>,
     config: &ReplicaSetContext,
     members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
@@ -28,13 +32,13 @@ pub async fn offered(
     let state = config.ctx.control.state();
     // A checkpoint has waited for all operations, unless it says otherwise.
     let snapshots = state.snapshots_of(&config.id).map(|(_, snapshot)| snapshot);
-    let quiet: BTreeSet<Ts> = snapshots
+    let clean_checkpoints: BTreeSet<Ts> = snapshots
         .filter(|snapshot| snapshot.possibly_inconsistent.is_none())
         .filter_map(|snapshot| snapshot.checkpoint)
         .collect();
 
     let begins: BTreeSet<Ts> = members.iter().map(|(member, _)| member.range.from.into()).collect();
-    for begin in begins.difference(&quiet).copied() {
+    for begin in begins.difference(&clean_checkpoints).copied() {
         let has_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
         let Some(until) = whole
             .iter()
@@ -65,7 +69,7 @@ pub async fn offered(
                 range(Ts::ZERO, Ts(begin.0.saturating_sub(1))),
                 range(resumes.min(Ts(until.0 + 1)), Ts::MAX),
             ];
-            whole = shared(&whole, &outside);
+            whole = intersect(&whole, &outside);
         }
     }
     Ok(whole)
@@ -115,7 +119,7 @@ async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result
 /// Computes [`operations_end`] from the steps of the member. A backup may not be allowed to read the list of operations, so one
 /// that began before the initial sync shows only by a later step. Pure.
 fn end_of(known: impl Iterator<Item = DocumentKey>, steps: &[Step], begin: Ts) -> Ts {
-    // `None` for an operation that began later, or needs no history.
+    // The end of each operation: `Ts::MAX` while it runs, and `None` if it began later or needs no history.
     let mut ends: BTreeMap<DocumentKey, Option<Ts>> = known.map(|key| (key, Some(Ts::MAX))).collect();
     for step in steps
         .iter()

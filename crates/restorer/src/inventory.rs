@@ -160,12 +160,12 @@ pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, Reque
 
 /// The parts of a stretch that can be replayed from their begin to their end.
 pub fn undamaged(state: &ControlState, set: &ReplicaSetId, whole: Option<ContiguousRange>) -> Vec<ContiguousRange> {
-    whole.map_or_else(Vec::new, |whole| without(whole, &missing_oplog(state, set)))
+    whole.map_or_else(Vec::new, |whole| subtract_gaps(whole, &missing_oplog(state, set)))
 }
 
 /// The stretches of the oplog that are known to be damaged, or were removed between a hold and the point-in-time window.
 /// The position of a repair counts too, since its entry lacks what the repair changed, and so does everything from
-/// an entry on that the head cannot apply.
+/// an entry on that the head cannot apply. Each gap is its incarnation, the last entry before it, and its own last entry.
 fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, Optime, Optime)> {
     let damages = state
         .integrity_of(set)
@@ -192,7 +192,7 @@ fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, 
 }
 
 /// What remains of a stretch without the lost parts: before the first, between them, and after the last.
-fn without(whole: ContiguousRange, lost: &[(Incarnation, Optime, Optime)]) -> Vec<ContiguousRange> {
+fn subtract_gaps(whole: ContiguousRange, lost: &[(Incarnation, Optime, Optime)]) -> Vec<ContiguousRange> {
     let mut lost: Vec<_> = lost
         .iter()
         .filter(|(incarnation, _, until)| *incarnation == whole.incarnation && *until > whole.start)
@@ -264,7 +264,7 @@ mod tests {
             (vec![lost(10, 50)], vec![range(10, 10), range(50, 50)]),
             (vec![lost(1, 5), (Incarnation(2), at(20), at(30))], vec![range(10, 50)]),
         ] {
-            assert_eq!(without(range(10, 50), &damage), left, "{damage:?}");
+            assert_eq!(subtract_gaps(range(10, 50), &damage), left, "{damage:?}");
         }
     }
 }

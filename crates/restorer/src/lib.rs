@@ -76,7 +76,7 @@ pub use subject::Subject;
 
 /// The restore that this one waits for. The restores of one replica set run one after the other.
 pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
-    let to_a_server = |id: u64, restore: &Restore| {
+    let is_running_load = |id: u64, restore: &Restore| {
         restore.state == State::Running
             && restore.following.is_none()
             && stored_request(id, restore).is_ok_and(|stored| !stored.request.to.is_streamed())
@@ -86,13 +86,13 @@ pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
     let waiting = state
         .restores
         .get(&id)
-        .filter(|restore| to_a_server(id, restore) && !has_begun(restore))?;
+        .filter(|restore| is_running_load(id, restore) && !has_begun(restore))?;
 
     let of_same_set = state
         .restores
         .iter()
         .filter(|(_, other)| other.replica_set == waiting.replica_set);
-    let mut rivals = of_same_set.filter(|(other, restore)| **other != id && to_a_server(**other, restore));
+    let mut rivals = of_same_set.filter(|(other, restore)| **other != id && is_running_load(**other, restore));
     rivals
         .find(|(other, restore)| **other < id || has_begun(restore))
         .map(|(other, _)| *other)

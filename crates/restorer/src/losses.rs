@@ -44,7 +44,7 @@ pub(crate) fn before(subject: &Subject, wanted: &At, position: Ts) -> Vec<Earlie
 }
 
 /// Puts the losses before the message of an error that they may explain.
-pub(crate) fn mentioned(losses: &[EarlierLoss], mut error: RequestError) -> RequestError {
+pub(crate) fn prepend_losses(losses: &[EarlierLoss], mut error: RequestError) -> RequestError {
     let lines = String::from_iter(losses.iter().map(|loss| format!("{loss}\n")));
     error.message.insert_str(0, &lines);
     error
@@ -70,7 +70,7 @@ pub(crate) fn explain_choice(
     if !selects_documents {
         error.kind = RequestErrorKind::NotRestorable;
     }
-    mentioned(losses, error)
+    prepend_losses(losses, error)
 }
 
 /// The rejection of a plan after a loss that would bring nothing.
@@ -80,7 +80,7 @@ pub(crate) fn nothing_left(plan: &RestorePlanView) -> RequestError {
         "the restore would bring no document, account or setting, so nothing was written. If the loss was intended, release \
          its hold: see `headwater hold list {name}`"
     );
-    mentioned(
+    prepend_losses(
         &plan.after_losses,
         RequestError::new(RequestErrorKind::NotRestorable, message),
     )

@@ -128,7 +128,7 @@ async fn replay_documents(
     }
 }
 
-/// No transaction is waited for, since none over several shards changes a definition.
+/// Builds only names and definitions. Prepared transactions are ignored, since none over several shards changes a definition.
 async fn replay_definitions(
     set: &ReplicaSetContext,
     plan: &Plan,

@@ -23,7 +23,7 @@ use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
 use super::catalog::{Need, Opener, resolve};
-use super::damage::as_requested;
+use super::damage::skip_damage_if_requested;
 use super::materialize::materialize;
 use super::members::Members;
 use super::plan::plan_of_restore;
@@ -144,9 +144,9 @@ pub async fn old_cluster(
 /// How the documents of a request are read.
 pub(super) struct Opening<'a> {
     pub subject: &'a Subject,
-    /// Its point in time is fixed.
+    /// The request, whose point in time is already a snapshot or a position.
     pub request: &'a RestoreRequest,
-    /// It names the images, once it is in the control state.
+    /// The record in the control state, which names the images to use; `None` while the restore is planned.
     pub restore: Option<&'a Restore>,
     pub scratch: Arc<dyn Blocks>,
     pub skipped: &'a Skipped,
@@ -160,7 +160,10 @@ impl Opening<'_> {
                 let plan = plan_of_restore(set, &self.request.at, self.restore).await?;
                 let data = materialize(set, &plan, self.scratch.clone(), extent).boxed().await?;
                 let version = data.source_version().to_owned();
-                Ok((as_requested(Arc::new(data), "", self.request, self.skipped), version))
+                Ok((
+                    skip_damage_if_requested(Arc::new(data), "", self.request, self.skipped),
+                    version,
+                ))
             }
             Subject::Cluster(members) => {
                 let (catalog, version) = self.catalog(members, extent).await?;
@@ -170,20 +173,20 @@ impl Opening<'_> {
     }
 
     async fn catalog(&self, members: &Members, extent: Extent) -> Result<(Catalog<dyn Source>, String), RequestError> {
-        let builder = Builder {
+        let opener = MemberOpener {
             opening: self,
             extent,
             version: Mutex::default(),
         };
-        let mut catalog = resolve(members, &self.request.at, &builder).boxed().await?.catalog;
+        let mut catalog = resolve(members, &self.request.at, &opener).boxed().await?.catalog;
         // Damage in the routing tables must be an error, so lost ranges are skipped only now that those are read.
-        catalog.config = as_requested(catalog.config, "", self.request, self.skipped);
-        Ok((catalog, builder.version.into_inner()))
+        catalog.config = skip_damage_if_requested(catalog.config, "", self.request, self.skipped);
+        Ok((catalog, opener.version.into_inner()))
     }
 }
 
 /// Opens the members of a cluster with their documents.
-struct Builder<'a> {
+struct MemberOpener<'a> {
     opening: &'a Opening<'a>,
     extent: Extent,
     /// The server version of the config servers.
@@ -191,7 +194,7 @@ struct Builder<'a> {
 }
 
 #[async_trait]
-impl Opener for Builder<'_> {
+impl Opener for MemberOpener<'_> {
     type Data = dyn Source;
 
     async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
@@ -222,6 +225,6 @@ impl Opener for Builder<'_> {
             (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, build(Extent::Only(uuids & wanted)).await?),
             (Need::Earlier(shard, uuids), _) => (shard, build(Extent::Only(uuids.clone())).await?),
         };
-        Ok(as_requested(Arc::new(data), shard, request, skipped))
+        Ok(skip_damage_if_requested(Arc::new(data), shard, request, skipped))
     }
 }

@@ -38,7 +38,8 @@ pub trait Surroundings: Send + Sync {
     /// Opens what the request reads.
     async fn open(&self, name: &DeploymentName, request: &RestoreRequest) -> Result<Subject, RequestError>;
 
-    /// Adds to a plan whose source its target is. Returns a deployment for which that could not be decided.
+    /// Notes in a plan whether its target is the source of a deployment. Returns a deployment for which that could not be
+    /// decided.
     async fn identify(&self, target: &Target, plan: &mut RestorePlanView) -> Option<DeploymentName>;
 }
 
@@ -66,10 +67,10 @@ impl Orders {
     pub fn plan<'a>(&'a self, request: &'a RestoreRequest) -> BoxFuture<'a, Result<RestorePlanView, RequestError>> {
         Box::pin(async move {
             let request = self.admitted(request)?;
-            let (planned, behind) = self.planned(&request).await?;
+            let (planned, behind) = self.await_plan(&request).await?;
             planned.require_contents()?;
 
-            let mut view = self.inspected(&planned, &request).await?;
+            let mut view = self.check_target(&planned, &request).await?;
             view.behind = behind;
 
             // Long rules would fill the memory, so their order is planned again.
@@ -83,7 +84,7 @@ impl Orders {
 
     /// The plan of a request as a list of what the backup has. Unlike a restore, that list may be empty after a loss.
     pub async fn contents(&self, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
-        let (planned, behind) = self.planned(&self.admitted(request)?).await?;
+        let (planned, behind) = self.await_plan(&self.admitted(request)?).await?;
         Ok(RestorePlanView {
             behind,
             ..planned.view.clone()
@@ -103,7 +104,7 @@ impl Orders {
         self.start_as(order, None)
     }
 
-    /// The same with the record of a follower, if the order is for one.
+    /// Like [`Orders::start`], with the record of a follower, if the order is for one.
     pub fn start_as(
         &self,
         order: RestoreOrder,
@@ -138,7 +139,7 @@ impl Orders {
 
         let request = self.admitted(&long::whole_request(&self.ctx, id, restore).await?.request)?;
         retry_if_expired(|| async {
-            let (planned, _) = self.planned(&request).await?;
+            let (planned, _) = self.await_plan(&request).await?;
             let uses = &planned.fixed.uses;
             let command = Command::ResumeRestore { id, uses: uses.clone() };
             submit_pinning(&self.ctx, command, uses).await.map(drop)
@@ -149,7 +150,7 @@ impl Orders {
     /// The request as every daemon of the cluster would carry it out.
     pub fn admitted(&self, request: &RestoreRequest) -> Result<RestoreRequest, RequestError> {
         self.ctx.known(&self.name)?;
-        for_oldest_node(self.ctx.control.state().level, request.clone())
+        adapt_to_level(self.ctx.control.state().level, request.clone())
     }
 
     /// The plan that was shown for a request, or else a new one.
@@ -160,10 +161,10 @@ impl Orders {
             return Ok(shown);
         }
 
-        let (planned, behind) = self.planned(request).await?;
+        let (planned, behind) = self.await_plan(request).await?;
         planned.require_contents()?;
         if rules::may_harm_source(request) {
-            self.inspected(&planned, request).await?;
+            self.check_target(&planned, request).await?;
         }
 
         let mut plan = planned.fixed.clone();
@@ -171,11 +172,11 @@ impl Orders {
         Ok(plan)
     }
 
-    /// A plan, and what it may lack of the present.
-    async fn planned(&self, request: &RestoreRequest) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
+    /// Starts or joins the job that plans a request. Also returns how far the plan is behind the source, if it is.
+    async fn await_plan(&self, request: &RestoreRequest) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
         let present = self.surroundings.catch_up(&self.name, request).await;
 
-        let work = |progress| self.planning(request.clone(), progress);
+        let work = |progress| self.plan_task(request.clone(), progress);
         let job = self.plans.jobs.plan(&self.ctx.host, &self.name, request, work);
         let (planned, is_joined) = job.await?;
 
@@ -187,7 +188,7 @@ impl Orders {
     }
 
     /// The work of a job, which may outlive its request.
-    fn planning(
+    fn plan_task(
         &self,
         request: RestoreRequest,
         progress: Arc<PlanProgress>,
@@ -202,12 +203,14 @@ impl Orders {
         .boxed()
     }
 
-    /// The plan with what its target shows.
-    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
+    /// Returns the plan with the findings about its target. Rejects one that would harm a source.
+    async fn check_target(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
         let mut view = planned.view.clone();
         let level = self.ctx.control.state().level;
 
-        let inspection = planned.target.inspect_target(request, level, &self.ctx.host, &mut view);
+        let inspection = planned
+            .contents
+            .inspect_target(request, level, &self.ctx.host, &mut view);
         let possible_source_of = match inspection.await? {
             Some(target) => self.surroundings.identify(&target, &mut view).await,
             None => Some(self.name.clone()),
@@ -225,7 +228,7 @@ pub fn ordered_before<'a>(state: &'a State, name: &DeploymentName, order: &Resto
 }
 
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
-fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
+fn adapt_to_level(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
     if let Some((option, feature)) = request.needs().unmet(level) {
         let message = format!("{option}: {}", ControlError::TooNew(*feature));
         return Err(RequestError::new(RequestErrorKind::Conflict, message));

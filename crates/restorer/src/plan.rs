@@ -98,7 +98,7 @@ pub(super) async fn view(
     let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
     let state = first.ctx.control.state();
     let deployment = state.deployments.get(first.id.deployment());
-    let warnings = warnings.chain(deployment.and_then(|deployment| of_atlas(&deployment.uri)));
+    let warnings = warnings.chain(deployment.and_then(|deployment| atlas_warning(&deployment.uri)));
 
     Ok(RestorePlanView {
         replica_set: first.id.clone(),
@@ -125,7 +125,7 @@ pub(super) async fn view(
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),
-        to: shown(&request.to),
+        to: describe_destination(&request.to),
         server: None,
         feature_compatibility: None,
         members: Vec::new(),
@@ -135,7 +135,7 @@ pub(super) async fn view(
 }
 
 /// The warning for a source on Atlas, which stores search indexes outside the database.
-fn of_atlas(uri: &str) -> Option<String> {
+fn atlas_warning(uri: &str) -> Option<String> {
     let warning = "the backup has no search and vector indexes of Atlas; create them again at another target";
     let provider = Provider::of_hosts(redact::hosts(uri).split(','));
     (provider == Some(Provider::Atlas)).then(|| warning.to_owned())
@@ -152,7 +152,7 @@ pub fn differed(set: &ReplicaSetContext, plan: &Plan) -> Option<String> {
 }
 
 /// Where a restore goes, without credentials.
-fn shown(to: &Destination) -> String {
+fn describe_destination(to: &Destination) -> String {
     match to {
         Destination::Uri(uri) => redact::uri(uri),
         Destination::Archive => "archive".to_owned(),
@@ -201,8 +201,8 @@ mod tests {
 
     #[test]
     fn a_plan_for_atlas_says_that_its_search_indexes_are_missing() {
-        assert!(of_atlas("mongodb+srv://ann:x@shop.ab1cd.mongodb.net/?retryWrites=true").is_some());
-        assert_eq!(of_atlas("mongodb://db1,db2:27018/?appName=shop.mongodb.net"), None);
+        assert!(atlas_warning("mongodb+srv://ann:x@shop.ab1cd.mongodb.net/?retryWrites=true").is_some());
+        assert_eq!(atlas_warning("mongodb://db1,db2:27018/?appName=shop.mongodb.net"), None);
     }
 
     #[test]

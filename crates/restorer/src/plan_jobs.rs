@@ -25,7 +25,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const KEPT_FOR: Duration = Duration::from_secs(300);
 /// How long a result waits. Clients repeat their request at once, and a later one must see newer damage and newer writes.
 const FETCHED_WITHIN: Duration = Duration::from_secs(10);
-/// A request for `latest` joins only a job of this age. Joining a younger one saves little, and misses the writes since.
+/// A request for `latest` joins only a job of at least this age. Joining a younger one saves little, and misses the writes since.
 const LATEST_JOINS_AFTER: Duration = Duration::from_secs(10);
 
 type Outcome<P> = Result<Arc<P>, RequestError>;
@@ -40,7 +40,7 @@ struct Job<P> {
 }
 
 impl<P> Job<P> {
-    async fn abandoned(&self) {
+    async fn wait_until_abandoned(&self) {
         let deadline = || *self.last_requested.lock() + KEPT_FOR;
         while Instant::now() < deadline() {
             sleep_until(deadline()).await;
@@ -126,7 +126,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
                     let ended = ended.unwrap_or_else(|_| Err(RequestError::internal("the plan failed; the daemon's log has the cause")));
                     task_job.outcome.send_replace(Some(ended.map(Arc::new)));
                 }
-                () = task_job.abandoned() => {}
+                () = task_job.wait_until_abandoned() => {}
             }
 
             // The request that fetches the result frees it, so this task must not hold it.
@@ -142,9 +142,23 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
     }
 }
 
+/// A plan that a user has seen, and may order next.
+struct ShownPlan {
+    deployment: DeploymentName,
+    request: RestoreRequest,
+    plan: FixedPlan,
+    shown_at: Instant,
+}
+
+impl ShownPlan {
+    fn answers(&self, name: &DeploymentName, request: &RestoreRequest) -> bool {
+        self.deployment == *name && self.request == *request
+    }
+}
+
 /// The plans that were shown lately, each with the request that orders it.
 #[derive(Default)]
-pub(crate) struct ShownPlans(Mutex<Vec<(DeploymentName, RestoreRequest, FixedPlan, Instant)>>);
+pub(crate) struct ShownPlans(Mutex<Vec<ShownPlan>>);
 
 impl ShownPlans {
     pub fn keep(&self, name: &DeploymentName, mut request: RestoreRequest, plan: FixedPlan) {
@@ -153,12 +167,15 @@ impl ShownPlans {
         }
 
         let mut shown = self.0.lock();
-        shown.retain(|(deployment, other, _, when)| {
-            when.elapsed() < KEPT_FOR && (deployment, other) != (name, &request)
+        shown.retain(|other| other.shown_at.elapsed() < KEPT_FOR && !other.answers(name, &request));
+        shown.push(ShownPlan {
+            deployment: name.clone(),
+            request,
+            plan,
+            shown_at: Instant::now(),
         });
-        shown.push((name.clone(), request, plan, Instant::now()));
         if shown.len() > limits::PLANS_KEPT
-            && let Some(oldest) = eviction::victim(shown.iter().map(|(name, ..)| name).zip(0..))
+            && let Some(oldest) = eviction::victim(shown.iter().map(|entry| &entry.deployment).zip(0..))
         {
             shown.remove(oldest);
         }
@@ -167,11 +184,9 @@ impl ShownPlans {
     /// Removes the plan of an order, so that a second attempt makes a new one.
     pub fn take(&self, name: &DeploymentName, request: &RestoreRequest) -> Option<FixedPlan> {
         let mut shown = self.0.lock();
-        let index = shown
-            .iter()
-            .position(|(deployment, other, ..)| (deployment, other) == (name, request))?;
-        let (.., plan, when) = shown.remove(index);
-        (when.elapsed() < KEPT_FOR).then_some(plan)
+        let index = shown.iter().position(|entry| entry.answers(name, request))?;
+        let ShownPlan { plan, shown_at, .. } = shown.remove(index);
+        (shown_at.elapsed() < KEPT_FOR).then_some(plan)
     }
 }
 

@@ -26,16 +26,16 @@ use headwater_protocol::error::RequestError;
 use parking_lot::Mutex;
 
 use super::catalog::{ClusterAtTime, Need, Opener, resolve};
-use super::damage::{as_requested, left_out};
+use super::damage::{left_out, skip_damage_if_requested};
 use super::eras::cluster_time;
-use super::expiry::{retry_if_expired, with_cause};
+use super::expiry::{attribute_to_expiry, retry_if_expired};
 use super::inventory::image_ref;
 use super::materialize::{head_error, materialize};
 use super::plan::{oplog_until, plan_at, view};
 use super::read_back::provenance;
 use super::request::{chosen, selection};
 use super::subject::Subject;
-use super::target::{RestoreTarget, refuse_stray_database};
+use super::target::{RestoreContents, refuse_stray_database};
 use crate::rules::plan::Trial;
 use crate::stored::StoredRequest;
 use crate::{cluster, losses};
@@ -45,7 +45,7 @@ pub struct Planned {
     /// What users see of it.
     pub view: RestorePlanView,
     /// What a target is checked against.
-    pub target: RestoreTarget,
+    pub contents: RestoreContents,
     /// What an order needs of it.
     pub fixed: FixedPlan,
     /// Whether it lies after a loss, and would bring nothing.
@@ -176,7 +176,7 @@ impl Opener for Outliner<'_> {
             }
             Need::Earlier(shard, _) => (shard, self.outline(set, plan, shard).await?),
         };
-        Ok(as_requested(source, shard, self.request, &self.skipped))
+        Ok(skip_damage_if_requested(source, shard, self.request, &self.skipped))
     }
 }
 
@@ -191,13 +191,13 @@ struct Outline {
 }
 
 impl Outliner<'_> {
-    async fn of(&self, subject: &Subject, at: &At) -> Result<Outline, RequestError> {
+    async fn outline_subject(&self, subject: &Subject, at: &At) -> Result<Outline, RequestError> {
         let request = self.request;
         let members = match subject {
             Subject::Cluster(members) => members,
             Subject::Set(set) => {
                 let plan = plan_at(set, at).await?;
-                let source = as_requested(self.outline(set, &plan, "").await?, "", request, &self.skipped);
+                let source = skip_damage_if_requested(self.outline(set, &plan, "").await?, "", request, &self.skipped);
                 self.progress.read.store(1, Ordering::Relaxed);
                 return Ok(Outline {
                     at: if plan.verbatim {
@@ -216,7 +216,7 @@ impl Outliner<'_> {
         let ClusterAtTime { mut catalog, at, plans } = resolve(members, &at, self).await?;
         cluster::check_new_cluster(members, request, &catalog).await?;
         // Damage in the routing tables must be an error, so lost ranges are skipped only now that those are read.
-        catalog.config = as_requested(catalog.config, "", request, &self.skipped);
+        catalog.config = skip_damage_if_requested(catalog.config, "", request, &self.skipped);
         Ok(Outline {
             at,
             plans,
@@ -246,7 +246,7 @@ pub async fn plan(
             if subject.has_moved() {
                 return error.after_expiry();
             }
-            with_cause(error, &before, subject.sets().into_iter().map(Arc::as_ref))
+            attribute_to_expiry(error, &before, subject.sets().into_iter().map(Arc::as_ref))
         })
     };
     retry_if_expired(attempt).await
@@ -267,7 +267,7 @@ async fn plan_once(
     };
 
     let (at, time_doubt) = subject.resolve_time(&request.at).await?;
-    let outline = outliner.of(subject, &at).await?;
+    let outline = outliner.outline_subject(subject, &at).await?;
     let position = outline.plans.iter().map(|(_, plan)| plan.until).max();
     let earlier_losses = losses::before(subject, &at, position.unwrap_or_default());
 
@@ -292,14 +292,14 @@ async fn plan_once(
     };
     view.after_losses = earlier_losses;
 
-    let target = RestoreTarget {
+    let contents = RestoreContents {
         source: outline.source,
         version,
         chosen,
     };
-    let is_futile = try_contents(subject, &request, &target, &mut view).await? == Contents::NoneAfterLoss;
+    let is_futile = try_contents(subject, &request, &contents, &mut view).await? == TrialOutcome::NoneAfterLoss;
     if request.verify {
-        view.verify = Some(provenance(&subject.anchor().ctx, view.at, &target.version));
+        view.verify = Some(provenance(&subject.anchor().ctx, view.at, &contents.version));
     }
 
     let mut uses = BTreeMap::new();
@@ -315,14 +315,14 @@ async fn plan_once(
     };
     Ok(Planned {
         view,
-        target,
+        contents,
         fixed: FixedPlan { stored, uses },
         is_futile,
     })
 }
 
 #[derive(PartialEq, Eq)]
-enum Contents {
+enum TrialOutcome {
     AsPlanned,
     /// No document, account or setting.
     NoneAfterLoss,
@@ -332,15 +332,15 @@ enum Contents {
 async fn try_contents(
     subject: &Subject,
     request: &RestoreRequest,
-    target: &RestoreTarget,
+    contents: &RestoreContents,
     view: &mut RestorePlanView,
-) -> Result<Contents, RequestError> {
-    let needs_documents = !view.after_losses.is_empty() && target.chosen.accounts.is_empty();
+) -> Result<TrialOutcome, RequestError> {
+    let needs_documents = !view.after_losses.is_empty() && contents.chosen.accounts.is_empty();
     let mut filled = BTreeSet::new();
     if needs_documents {
-        filled = losses::filled(request, &target.chosen);
+        filled = losses::filled(request, &contents.chosen);
         if filled.is_empty() {
-            return Ok(Contents::NoneAfterLoss);
+            return Ok(TrialOutcome::NoneAfterLoss);
         }
     }
 
@@ -350,11 +350,11 @@ async fn try_contents(
             request,
             rules,
         };
-        let ruled = trial.open(target, view, &filled).await?;
+        let ruled = trial.open(contents, view, &filled).await?;
         if needs_documents && !losses::keep_anything(&ruled, &filled).await? {
-            return Ok(Contents::NoneAfterLoss);
+            return Ok(TrialOutcome::NoneAfterLoss);
         }
         trial.run(&ruled, view).await?;
     }
-    Ok(Contents::AsPlanned)
+    Ok(TrialOutcome::AsPlanned)
 }

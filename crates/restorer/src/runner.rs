@@ -49,8 +49,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
     suspended: BTreeMap<u64, RetryAfter>,
+    /// Whether the cursors of ended restores were removed since this actor started.
     tidied: bool,
-    /// As of the last removal of long rules.
+    /// The stored rules that restores referred to at the last cleanup. A change starts the next one.
     named_rules: NamedRules,
 }
 
@@ -135,7 +136,7 @@ impl RestoreActor {
     }
 
     /// Returns once this restore has been held up for a while and another one waits; gives the reason of the delay.
-    async fn wait_for_other_restores(&self, id: u64, reporter: &ProgressReporter) -> String {
+    async fn wait_until_blocking_others(&self, id: u64, reporter: &ProgressReporter) -> String {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(reason) = reporter.held_up_for(YIELDS_AFTER) else {
@@ -190,7 +191,7 @@ impl Work for RestoreActor {
         let outcome = tokio::select! {
             biased;
             outcome = running => outcome,
-            reason = self.wait_for_other_restores(id, &reporter) => Err(RestoreError::Transient(reason)),
+            reason = self.wait_until_blocking_others(id, &reporter) => Err(RestoreError::Transient(reason)),
             () = self.until_ended_by_a_user(id) => {
                 tracing::info!(restore = id, "restore was ended by a user");
                 self.forget(id).await;
@@ -203,8 +204,8 @@ impl Work for RestoreActor {
             Err(RestoreError::Transient(text)) => {
                 tracing::warn!(restore = id, error = text, "restore was interrupted; trying again");
                 self.retry_later(id);
-                // A failure does no harm. Whether a user has ended the restore is checked above.
-                if let Err(error) = reporter.held_up(&text).await {
+                // It does no harm if this report is lost. Whether a user has ended the restore is checked above.
+                if let Err(error) = reporter.report_suspension(&text).await {
                     tracing::info!(restore = id, error = %error.message, "the error of a restore could not be recorded");
                 }
                 return Ok(NextStep::DONE);
@@ -220,7 +221,7 @@ impl Work for RestoreActor {
         }
 
         let seconds = (self.set.ctx.host.clock.now_ms() - restore.created_ms) / 1000;
-        let progress = reporter.ended(ended, error, &loaded);
+        let progress = reporter.final_progress(ended, error, &loaded);
         // The verdict comes first, so that whoever sees the end also sees the report.
         reporter.record_verdict(restore, record.epoch, &progress).await?;
         tracing::info!(
@@ -292,7 +293,7 @@ async fn carry_out(
         }
         Destination::Uri(uri) => {
             let opened = source_of(&set, id, &restore, &reporter.skipped).await?;
-            reporter.expect(opened.chosen.bytes());
+            reporter.set_total_bytes(opened.chosen.bytes());
             let target = connect(uri, has_begun, &reporter)
                 .await?
                 .withholding_messages(opened.ruled.is_some());
@@ -309,7 +310,7 @@ async fn carry_out(
         }
         Destination::Cluster(targets) => {
             let (old, version) = old_cluster(&set, id, &restore, &reporter.skipped).await?;
-            reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
+            reporter.set_total_bytes(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
             let new = new_cluster(set.id.set(), &old.catalog.routing, targets, has_begun, &reporter).await?;
             rebuild(&old, &new, &settings(&version), cursor, &*reporter).await
         }

@@ -4,7 +4,7 @@ use headwater_model::Ts;
 use headwater_protocol::admin::Range;
 
 /// The ranges that are in both lists, oldest first.
-pub fn shared(some: &[Range], others: &[Range]) -> Vec<Range> {
+pub fn intersect(some: &[Range], others: &[Range]) -> Vec<Range> {
     let pairs = some.iter().flat_map(|one| others.iter().map(move |other| (one, other)));
     let mut both: Vec<Range> = pairs
         .map(|(one, other)| Range {
@@ -18,7 +18,7 @@ pub fn shared(some: &[Range], others: &[Range]) -> Vec<Range> {
 }
 
 /// Joins ranges between which no position lies; oldest first.
-pub fn joined(mut ranges: Vec<Range>) -> Vec<Range> {
+pub fn coalesce(mut ranges: Vec<Range>) -> Vec<Range> {
     ranges.sort_by_key(|range| range.from);
     ranges.dedup_by(|next, kept| {
         let touches = Ts::from(next.from).0 <= Ts::from(kept.to).0.saturating_add(1);
@@ -55,7 +55,7 @@ mod tests {
             (vec![range(1, 2)], vec![range(3, 4)], vec![]),
             (vec![range(1, 2)], vec![], vec![]),
         ] {
-            assert_eq!(shared(&some, &others), want);
+            assert_eq!(intersect(&some, &others), want);
         }
     }
 }

@@ -34,7 +34,7 @@ impl StoredRequest {
     pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
         let rules = request.rules.as_ref().filter(|rules| rules.fit_into_record());
         let rules_bytes = rules.map_or(0, |rules| rules.encoded().len());
-        let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules_bytes));
+        let view = shorten_view(view, VIEW_KEPT_BYTES.saturating_sub(rules_bytes));
         StoredRequest {
             request,
             view,
@@ -50,7 +50,7 @@ impl StoredRequest {
 }
 
 /// The view with as many namespaces as fit into `budget` bytes; the others are only counted.
-fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
+fn shorten_view(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     const NUMBERS_AND_FIELDS: usize = 100;
     let mut used = 0;
     let fits = view.namespaces.iter().take_while(|namespace| {
@@ -210,7 +210,7 @@ mod tests {
             bytes: 7,
             is_estimate: false,
         });
-        let short = shortened(view(namespaces.collect()), VIEW_KEPT_BYTES);
+        let short = shorten_view(view(namespaces.collect()), VIEW_KEPT_BYTES);
         assert_eq!(short.namespaces.len() as u64 + short.namespaces_left_out, 10_000);
         assert_eq!(short.bytes_left_out, 7 * short.namespaces_left_out);
         let text = serde_json::to_string(&short).unwrap();
@@ -219,7 +219,7 @@ mod tests {
             "{}",
             text.len()
         );
-        let whole = shortened(short.clone(), usize::MAX);
+        let whole = shorten_view(short.clone(), usize::MAX);
         assert_eq!(whole.namespaces.len(), short.namespaces.len());
     }
 }

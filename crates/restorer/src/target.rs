@@ -16,8 +16,8 @@ use headwater_restore::load::{LoadError, Target, predict_errors, stray_database}
 use super::losses;
 use super::request::load_settings;
 
-/// The source and the selection of a plan.
-pub struct RestoreTarget {
+/// What a plan would restore: the outline of the backup, and the selection from it. A target is checked against this.
+pub struct RestoreContents {
     pub(super) source: Arc<dyn Source>,
     /// The version of the source's servers.
     pub(super) version: String,
@@ -47,7 +47,7 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
     Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
-impl RestoreTarget {
+impl RestoreContents {
     /// Checks the target and adds the findings to the plan. Rejects a restore that cannot succeed. Returns the connection, if
     /// a server has answered.
     pub async fn inspect_target(
@@ -89,7 +89,7 @@ impl RestoreTarget {
                 if asks_for_more && matches!(error, LoadError::Exists { .. }) {
                     rejection.message += ". To add only the accounts or settings, pass --skip-collections";
                 }
-                return Err(losses::mentioned(&view.after_losses, rejection));
+                return Err(losses::prepend_losses(&view.after_losses, rejection));
             }
             Ok(prediction) => prediction,
         };

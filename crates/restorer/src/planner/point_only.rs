@@ -30,7 +30,7 @@ pub async fn plan_point(subject: &Subject, request: &RestoreRequest) -> Result<F
     let mut plans = vec![(anchor.clone(), first.clone())];
     if let Subject::Cluster(members) = subject {
         for (shard, name) in shards_at(anchor, &first).await?.sets {
-            let set = members.behind(&shard, &name)?;
+            let set = members.backup_of(&shard, &name)?;
             if set.id != anchor.id {
                 plans.push((set.clone(), plan_at(set, &at).await?));
             }
@@ -53,7 +53,7 @@ pub async fn plan_point(subject: &Subject, request: &RestoreRequest) -> Result<F
         ..request.clone()
     };
     Ok(FixedPlan {
-        kept: StoredRequest::new(request, view, subject.is_cluster()),
+        stored: StoredRequest::new(request, view, subject.is_cluster()),
         uses: BTreeMap::new(),
     })
 }

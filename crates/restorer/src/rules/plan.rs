@@ -13,7 +13,7 @@ use headwater_protocol::error::RequestError;
 
 use crate::open::Opening;
 use crate::subject::Subject;
-use crate::target::RestoreTarget;
+use crate::target::RestoreContents;
 
 /// The rules of a request whose point in time is fixed.
 pub(crate) struct Trial<'a> {
@@ -26,7 +26,7 @@ impl Trial<'_> {
     /// Opens the documents that the rules look at, and those of `further` collections.
     pub async fn open(
         &self,
-        outline: &RestoreTarget,
+        outline: &RestoreContents,
         view: &RestorePlanView,
         further: &BTreeSet<CollectionUuid>,
     ) -> Result<Ruled, RequestError> {

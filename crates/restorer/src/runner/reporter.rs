@@ -38,7 +38,7 @@ pub(super) struct ProgressReporter {
 
 struct ReportedProgress {
     progress: RestoreProgress,
-    last: Option<Instant>,
+    last_report: Option<Instant>,
     held_up_since: Option<Instant>,
     /// What was read back, as of the last cursor.
     findings: Findings,
@@ -53,7 +53,7 @@ impl ProgressReporter {
             skipped_before: restore.left_out.clone(),
             reported: Arc::new(Mutex::new(ReportedProgress {
                 progress: restore.progress(),
-                last: None,
+                last_report: None,
                 held_up_since: None,
                 findings: Findings::default(),
             })),
@@ -65,7 +65,7 @@ impl ProgressReporter {
         self.reported.lock()
     }
 
-    pub(super) fn expect(&self, bytes: u64) {
+    pub(super) fn set_total_bytes(&self, bytes: u64) {
         self.lock().progress.total_bytes = bytes;
     }
 
@@ -81,7 +81,12 @@ impl ProgressReporter {
     }
 
     /// The final progress of the restore.
-    pub(super) fn ended(&self, state: RestoreState, error: Option<String>, loaded: &Loaded) -> RestoreProgress {
+    pub(super) fn final_progress(
+        &self,
+        state: RestoreState,
+        error: Option<String>,
+        loaded: &Loaded,
+    ) -> RestoreProgress {
         let mut progress = self.lock().progress.clone();
         progress.state = state;
         progress.error = error;
@@ -130,7 +135,7 @@ impl ProgressReporter {
     }
 
     /// Reports why the restore is suspended.
-    pub(super) async fn held_up(&self, reason: &str) -> Result<(), RequestError> {
+    pub(super) async fn report_suspension(&self, reason: &str) -> Result<(), RequestError> {
         self.lock().progress.error = Some(reason.to_owned());
         self.submit().await
     }
@@ -141,7 +146,7 @@ impl ProgressReporter {
             let mut reported = self.lock();
             if reported.progress.error.is_some() != reason.is_some() {
                 // The next report is sent at once, since the user should see this change.
-                reported.last = None;
+                reported.last_report = None;
             }
             reported.held_up_since = reason.map(|_| reported.held_up_since.unwrap_or_else(Instant::now));
         }
@@ -161,9 +166,11 @@ impl ProgressReporter {
             let mut reported = self.lock();
             change(&mut reported.progress);
             let now = Instant::now();
-            let due = reported.last.is_none_or(|last| now - last >= REPORT_INTERVAL);
+            let due = reported
+                .last_report
+                .is_none_or(|last_report| now - last_report >= REPORT_INTERVAL);
             if due {
-                reported.last = Some(now);
+                reported.last_report = Some(now);
             }
             due
         };
