@@ -31,7 +31,7 @@ use crate::router::{LONG, Router, SHORT};
 use crate::source_guard;
 
 /// How long a slow owner may delay the other reports of a batch. They all stay within [`health::REPORTS_WITHIN`].
-const BATCH_WITHIN: Duration = Duration::from_millis(500);
+const BATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gives agents their orders, and takes their data.
 pub struct Ingest {
@@ -116,12 +116,12 @@ impl Ingest {
             self.register(set, request).await?;
         }
 
-        let patience = match call {
+        let timeout = match call {
             PeerRequest::Open(..) => SHORT,
-            // The others bring data.
+            // All other calls carry data, which the owner must make durable.
             _ => LONG,
         };
-        self.router.call_owner(set, call, frame, patience).await
+        self.router.call_owner(set, call, frame, timeout).await
     }
 
     /// Lets the owners answer a batch of reports.
@@ -141,7 +141,7 @@ impl Ingest {
                 let _permit = self.forwards.acquire().await;
                 self.poll(&set, report).await
             };
-            tokio::time::timeout(BATCH_WITHIN, reply).await.ok()?.ok()
+            tokio::time::timeout(BATCH_TIMEOUT, reply).await.ok()?.ok()
         });
         let replies = join_all(replies).await;
         Ok(PollReplies { replies })

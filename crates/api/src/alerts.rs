@@ -20,7 +20,7 @@ use crate::status::StatusViews;
 use crate::survey::Survey;
 
 /// An alert that has not begun yet, because the trouble may pass by itself.
-fn pending(state: &State, problem: &Problem, now_ms: i64) -> AlertView {
+fn pending_alert(state: &State, problem: &Problem, now_ms: i64) -> AlertView {
     let begun_ms = problem.since_ms.unwrap_or(now_ms);
     let alert = Alert::begun(&problem.kind, &problem.subject, &problem.text(), begun_ms);
     AlertView {
@@ -47,7 +47,7 @@ impl StatusViews {
             .collect();
 
         problems.retain(|problem| !is_open(&problem.id()));
-        let new = problems.iter().map(|problem| pending(state, problem, now_ms));
+        let new = problems.iter().map(|problem| pending_alert(state, problem, now_ms));
 
         // A problem that has returned is listed as pending, and its earlier alert is left out.
         let is_new = |id: &str| problems.iter().any(|problem| problem.id() == id);

@@ -27,7 +27,7 @@ impl Snapshots {
     }
 
     /// The error for a snapshot that is not there, with the reason if its checkpoint failed.
-    pub(crate) fn checkpoint_failed(&self, name: &DeploymentName, id: &SnapshotId) -> RequestError {
+    pub(crate) fn missing_snapshot_error(&self, name: &DeploymentName, id: &SnapshotId) -> RequestError {
         let state = self.ctx.control.state();
         let checkpoint = state.checkpoints.get(name).and_then(|all| all.all.get(id));
         match checkpoint.map(|checkpoint| &checkpoint.outcome) {
@@ -41,7 +41,7 @@ impl Snapshots {
 }
 
 /// The open checkpoint of a cluster as a snapshot, with the time of its request for sorting.
-pub fn open_views(state: &State, name: &DeploymentName) -> Option<(i64, SnapshotView)> {
+pub fn unfinished_snapshot(state: &State, name: &DeploymentName) -> Option<(i64, SnapshotView)> {
     let (id, checkpoint) = checkpoints::open_of(state, name)?;
     let set = checkpoints::config_server_set(state, name)?;
     Some((checkpoint.asked_ms, open_view(set, id, checkpoint)))
@@ -110,8 +110,8 @@ pub fn problems(state: &State) -> Vec<String> {
     newest.chain(stopped_balancers).collect()
 }
 
-/// Joins the snapshots of a cluster's members at one checkpoint into one.
-pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, SnapshotView)> {
+/// Joins the snapshots of a cluster's members at one checkpoint into one. Each view comes with the time of its request.
+pub fn merge_member_snapshots(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, SnapshotView)> {
     let mut merged: Vec<(i64, SnapshotView)> = Vec::new();
     for (asked_ms, view) in views {
         let snapshot = state.snapshots.get(&(view.replica_set.clone(), view.id.clone()));

@@ -185,7 +185,7 @@ impl Deployments {
         Ok(changed.deployment)
     }
 
-    /// The directory for a new deployment, if it cannot have that of its name.
+    /// Another directory in the store for a new deployment, if the one with its name is taken, as by a deployment in the trash.
     fn free_directory(&self, state: &State, name: &DeploymentName) -> Result<Option<DeploymentName>, RequestError> {
         if !state.has(Feature::Trash) || !state.is_directory_taken(name) {
             return Ok(None);
@@ -267,7 +267,7 @@ impl Deployments {
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
 
-        let leaving = self.leaving(name, &filter).await;
+        let leaving = self.describe_leaving(name, &filter).await;
         let has_trash = self.ctx.control.state().has(Feature::FilterTrash);
         let command = Command::SetFilter {
             name: name.clone(),
@@ -281,7 +281,7 @@ impl Deployments {
     }
 
     /// The collections that would leave the backup with a filter, for people; `None` if none would.
-    async fn leaving(&self, name: &DeploymentName, filter: &NamespaceFilter) -> Option<String> {
+    async fn describe_leaving(&self, name: &DeploymentName, filter: &NamespaceFilter) -> Option<String> {
         let current = self.ctx.control.state().filter_of(name).cloned().unwrap_or_default();
         if filter.is_empty() || *filter == current {
             return None;
@@ -295,6 +295,7 @@ impl Deployments {
 
         let names: BTreeSet<&String> = answers.iter().flatten().flatten().collect();
         match names.len() {
+            // An owner could not tell, so some collections may leave all the same.
             0 if answers.contains(&None) => Some("any that the new filter does not keep".to_owned()),
             0 => None,
             count => Some(readable::some_of(names, count)),

@@ -1,5 +1,5 @@
 //! Tests a whole installation, and collects reports for support. Every node tests its own machine and its links to the
-//! others, and an agent logs in at each source again, so that faults show which open connections and caches still hide.
+//! others, and an agent logs in at each source again. That reveals problems which open connections and caches would hide.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::deployments::Deployments;
 use crate::metrics::MetricsPage;
 use crate::router::{Router, SHORT};
 
-const PATIENCE: Duration = Duration::from_secs(DOCTOR_NODE_S);
+/// How long to wait for the tests of one node, or of one source.
+const TEST_TIMEOUT: Duration = Duration::from_secs(DOCTOR_NODE_S);
 
 /// Tests the installation.
 pub struct Doctor {
@@ -41,7 +42,7 @@ impl Doctor {
     pub async fn diagnose(&self) -> Vec<Diagnosis> {
         let state = self.ctx.control.state();
         let nodes = state.nodes.keys().map(|id| async move {
-            let answer = self.router.call_node(*id, PeerRequest::Diagnose, PATIENCE).await;
+            let answer = self.router.call_node(*id, PeerRequest::Diagnose, TEST_TIMEOUT).await;
             answer.unwrap_or_else(|error| {
                 let help = format!("start or upgrade it; if it is gone, run `headwater cluster remove {id}`");
                 vec![Diagnosis::new("service", format!("node {id}"), error.message).failed(help)]
@@ -53,7 +54,10 @@ impl Doctor {
             .map(|(name, deployment)| self.diagnose_deployment(name, deployment));
         let (nodes, deployments) = futures::future::join(join_all(nodes), join_all(deployments)).await;
 
-        let mut findings = vec![of_cluster(&self.cluster.cluster()), of_trash(&state.deletions)];
+        let mut findings = vec![
+            diagnose_cluster(&self.cluster.cluster()),
+            diagnose_trash(&state.deletions),
+        ];
         findings.extend(nodes.into_iter().chain(deployments).flatten());
         findings.extend(self.diagnose_settings().await);
         if state.deployments.is_empty() {
@@ -91,7 +95,7 @@ impl Doctor {
     pub async fn reports(&self) -> Vec<NodeReport> {
         let state = self.ctx.control.state();
         let nodes = state.nodes.keys().map(|id| async move {
-            let answer = self.router.call_node(*id, PeerRequest::Report, PATIENCE).await;
+            let answer = self.router.call_node(*id, PeerRequest::Report, TEST_TIMEOUT).await;
             answer.unwrap_or_else(|error| NodeReport {
                 node: id.0,
                 error: Some(error.message),
@@ -146,7 +150,7 @@ impl Doctor {
                 let ahead_ms = peer_ms.saturating_sub(sent_ms.midpoint(self.ctx.now_ms()));
                 vec![
                     Diagnosis::new("link", subject, text),
-                    of_clock(subject, &format!("node {peer}"), ahead_ms / 1000),
+                    diagnose_clock(subject, &format!("node {peer}"), ahead_ms / 1000),
                 ]
             }
             Err(error) => {
@@ -167,7 +171,11 @@ impl Doctor {
         };
         let tried: Result<Option<SourceTried>, RequestError> =
             match self.deployments.trial(name, deployment, &deployment.uri).await {
-                Ok((order, _)) => self.router.call_leader(PeerRequest::TrySource(order), PATIENCE).await,
+                Ok((order, _)) => {
+                    self.router
+                        .call_leader(PeerRequest::TrySource(order), TEST_TIMEOUT)
+                        .await
+                }
                 Err(error) => Err(error),
             };
         let location = match &tried {
@@ -175,10 +183,11 @@ impl Doctor {
             _ => None,
         };
 
-        let mut findings = vec![tried.map_or_else(|error| untested("source", error), |tried| of_source(name, tried))];
+        let mut findings =
+            vec![tried.map_or_else(|error| untested("source", error), |tried| diagnose_source(name, tried))];
         findings.extend(location);
         match self.deployments.deployment(name).await {
-            Ok(view) => findings.extend(of_backup(&view)),
+            Ok(view) => findings.extend(diagnose_backup(&view)),
             Err(error) => findings.push(untested("backup", error)),
         }
         findings
@@ -195,7 +204,7 @@ impl Doctor {
     }
 }
 
-fn of_cluster(view: &ClusterView) -> Diagnosis {
+fn diagnose_cluster(view: &ClusterView) -> Diagnosis {
     let finding = |text: String| Diagnosis::new("cluster", "cluster", text);
     let voters = view.nodes.iter().filter(|node| node.voter);
     let total = voters.clone().count();
@@ -215,7 +224,7 @@ fn of_cluster(view: &ClusterView) -> Diagnosis {
     }
 }
 
-fn of_trash(deletions: &Deletions) -> Diagnosis {
+fn diagnose_trash(deletions: &Deletions) -> Diagnosis {
     let finding = |text: &str| Diagnosis::new("trash", "cluster", text);
     match (deletions.delay_s, deletions.lowering) {
         (None, _) => finding("one API key can delete all backups at once")
@@ -230,7 +239,7 @@ fn of_trash(deletions: &Deletions) -> Diagnosis {
     }
 }
 
-fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
+fn diagnose_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
     let skew_s = ahead_s.unsigned_abs();
     if skew_s < CLOCK_SKEW_WARNING_S {
         return Diagnosis::new("clock", subject, format!("the clock of {other} is in sync"));
@@ -245,22 +254,25 @@ fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
     .warning("run `timedatectl set-ntp true` on both machines")
 }
 
-fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
+fn diagnose_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
     let finding = |text: &str| Diagnosis::new("source", name, text);
-    match tried.map(|tried| tried.fault) {
-        None => finding("no agent answered")
-            .failed("start `headwater agent --key-file AGENT_KEY_FILE`, with a key for this deployment"),
-        Some(None) => finding("an agent opened a new connection, and has permission to read the source"),
-        Some(Some(StreamProblem::Refused { detail, cure })) => finding(&detail).failed(cure),
-        Some(Some(StreamProblem::OplogLost { detail })) => finding(&detail)
+    let Some(tried) = tried else {
+        return finding("no agent answered")
+            .failed("start `headwater agent --key-file AGENT_KEY_FILE`, with a key for this deployment");
+    };
+
+    match tried.fault {
+        None => finding("an agent opened a new connection, and has permission to read the source"),
+        Some(StreamProblem::Refused { detail, cure }) => finding(&detail).failed(cure),
+        Some(StreamProblem::OplogLost { detail }) => finding(&detail)
             .failed("a new initial sync is needed; enlarge the oplog of the source to prevent the next one"),
-        Some(Some(StreamProblem::Unreachable { detail })) => finding(&detail).failed(format!(
+        Some(StreamProblem::Unreachable { detail }) => finding(&detail).failed(format!(
             "start the source, or correct its address with `headwater deployment update {name} --uri …`"
         )),
     }
 }
 
-fn of_backup(view: &DeploymentView) -> Vec<Diagnosis> {
+fn diagnose_backup(view: &DeploymentView) -> Vec<Diagnosis> {
     let troubles = view.backup.iter().flat_map(|health| &health.troubles);
     let mut findings: Vec<_> = troubles
         .map(|trouble| {
@@ -289,9 +301,9 @@ fn of_backup(view: &DeploymentView) -> Vec<Diagnosis> {
     for set in &view.replica_sets {
         let Some(clocks) = &set.clocks else { continue };
         let subject = set.name.to_string();
-        findings.push(of_clock(&subject, "the agent", clocks.agent_ahead_seconds));
+        findings.push(diagnose_clock(&subject, "the agent", clocks.agent_ahead_seconds));
         if let Some(ahead_s) = clocks.source_ahead_seconds {
-            findings.push(of_clock(&subject, "the source", ahead_s));
+            findings.push(diagnose_clock(&subject, "the source", ahead_s));
         }
     }
     findings

@@ -49,14 +49,14 @@ impl Holds {
 
     /// Places a hold: everything up to an instant can be restored until the hold is released.
     pub async fn place_hold(&self, name: &DeploymentName, request: HoldRequest) -> Result<HoldsView, RequestError> {
-        let (mut at, is_present) = self.held_instant(name, &request.at).await?;
+        let (mut at, means_now) = self.resolve_position(name, &request.at).await?;
         let mut behind = None;
-        if is_present {
+        if means_now {
             // Let the backup catch up with the source, and then resolve the point in time again.
             let present = self.present.present(name, None, Patience::Brief).await;
-            let (reached, is_present) = self.held_instant(name, &request.at).await?;
+            let (reached, means_now) = self.resolve_position(name, &request.at).await?;
             at = reached;
-            if is_present {
+            if means_now {
                 behind = present.behind(reached);
             }
         }
@@ -113,7 +113,7 @@ impl Holds {
     }
 
     /// Resolves `at` to a restorable position. The flag is set if `at` is `latest`, or lies after the end of the backup.
-    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), RequestError> {
+    async fn resolve_position(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), RequestError> {
         let timeline = self.status.timeline(name).await?;
         let latest = timeline.ranges.iter().map(|range| range.range.to).max();
         let latest = latest.ok_or_else(|| {

@@ -25,7 +25,7 @@ use headwater_restore::load::{Server, Target};
 use crate::present::Presence;
 use crate::router::{Router, SHORT};
 
-/// An election, or the refresh of the server's sessions, can hide a session from one search.
+/// How many sessions are tried. An election, or the refresh of the server's sessions, can hide one from the agent.
 const SEARCHES: usize = 3;
 
 /// Compares servers with the sources.
@@ -36,7 +36,7 @@ pub(crate) struct SourceIdentity {
 }
 
 /// The replica set of a deployment whose agent would find a session of this server: one with its name, or for a mongos any shard.
-fn witness(state: &State, name: &DeploymentName, server: &Server) -> Option<ReplicaSetId> {
+fn set_to_ask(state: &State, name: &DeploymentName, server: &Server) -> Option<ReplicaSetId> {
     let deployment = state.deployments.get(name)?;
     let set = match &server.set {
         Some(set) => deployment.stored_as.get(set).unwrap_or(set),
@@ -69,8 +69,8 @@ impl SourceIdentity {
         let mut member = None;
         for _ in 0..SEARCHES {
             let request = PeerRequest::FindSession(set.clone(), target.use_session(member.as_deref()).await?);
-            let patience = Patience::Brief.limit() + SHORT;
-            let search = self.router.call_owner(set, request, Bytes::new(), patience).await;
+            let timeout = Patience::Brief.limit() + SHORT;
+            let search = self.router.call_owner(set, request, Bytes::new(), timeout).await;
             let SessionSearch {
                 is_known,
                 only_secondary,
@@ -97,7 +97,7 @@ impl SourceIdentity {
         let others = state.deployments.keys().filter(|name| *name != first);
         let candidates: Vec<_> = std::iter::once(first)
             .chain(others)
-            .filter_map(|name| witness(&state, name, server))
+            .filter_map(|name| set_to_ask(&state, name, server))
             .filter(|set| !has_other_members(&state, set, server))
             .collect();
 
@@ -162,7 +162,7 @@ impl SourceIdentity {
         }
 
         let mut is_source = false;
-        if let Some(set) = witness(&self.ctx.control.state(), name, &server) {
+        if let Some(set) = set_to_ask(&self.ctx.control.state(), name, &server) {
             let proof = self.is_source(&set, live.target(), &server).await;
             is_source = match proof {
                 Some(is_source) => is_source,
@@ -216,6 +216,8 @@ impl SourceIdentity {
 
         let request = PeerRequest::Standing(set.clone());
         let backup: BackupPosition = self.router.call_owner(set, request, Bytes::new(), SHORT).await?;
+        // The backup has caught up between the two looks at the server. If that is the source, the backup's last term therefore
+        // lies between the committed term of the first look and the newest term of the second.
         let terms_now = live.server().await?.terms;
         match (server.terms, terms_now, backup.tip) {
             (Some((before, _)), Some((_, after)), Some(tip)) => Ok((before..=after).contains(&tip.term)),

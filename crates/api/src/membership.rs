@@ -12,10 +12,10 @@ use headwater_protocol::agent::Accepted;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::cluster::Cluster;
-use crate::router::COURTESY;
+use crate::router::OPTIONAL_CALL_TIMEOUT;
 
 /// How long to wait for another node to take over a replica set before this process ends.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Records a node that asks to join, and gives it its number. It gets its vote later, in [`Cluster::grant_vote`].
@@ -128,8 +128,14 @@ impl Cluster {
         control.remove_voter(id).await.map_err(unavailable)?;
 
         // A node that this does not reach learns it at its next start.
-        let notified: Result<Accepted, RequestError> =
-            rpc::ask(control.transport().as_ref(), id, &PeerRequest::Removed, &[], COURTESY).await;
+        let notified: Result<Accepted, RequestError> = rpc::ask(
+            control.transport().as_ref(),
+            id,
+            &PeerRequest::Removed,
+            &[],
+            OPTIONAL_CALL_TIMEOUT,
+        )
+        .await;
         if let Err(error) = notified {
             tracing::info!(node = %id, "the removed node could not be notified: {}", error.message);
         }
@@ -155,7 +161,7 @@ impl Cluster {
                     .get(set)
                     .is_some_and(|record| record.node == self.ctx.node)
             {
-                let handed = tokio::time::timeout(LEAVE_PATIENCE, submit(&self.ctx.control, command)).await;
+                let handed = tokio::time::timeout(HANDOVER_TIMEOUT, submit(&self.ctx.control, command)).await;
                 if !matches!(handed, Ok(Ok(_))) {
                     tracing::warn!("a replica set could not be handed over; it will be taken over");
                 }

@@ -22,7 +22,7 @@ impl Restores {
         };
         let plan = self.orders(name).contents(&restore).await?;
 
-        let all = listed(&plan.namespaces, request);
+        let all = sum_by_name(&plan.namespaces, request);
         let (namespaces, matching) = request.page.of(all, |view| view.name.as_str())?;
         Ok(Namespaces {
             at: plan.at,
@@ -33,7 +33,7 @@ impl Restores {
     }
 }
 
-fn listed(collections: &[PlannedNamespace], request: &NamespacesRequest) -> Vec<NamespaceView> {
+fn sum_by_name(collections: &[PlannedNamespace], request: &NamespacesRequest) -> Vec<NamespaceView> {
     let mut views = BTreeMap::new();
     for collection in collections {
         let database = collection.from.split('.').next().unwrap_or_default();

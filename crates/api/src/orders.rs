@@ -14,11 +14,11 @@ use headwater_protocol::agent::{DeploymentOrder, MemberOrder, OrdersReply, Order
 #[derive(Default)]
 pub(crate) struct Orders {
     state: Arc<State>,
-    leased: BTreeMap<DeploymentName, Leased>,
+    leased: BTreeMap<DeploymentName, LeasedOrder>,
 }
 
 /// The order for an active deployment, and the agent that has its lease.
-struct Leased {
+struct LeasedOrder {
     agent: String,
     order: DeploymentOrder,
     digest: u64,
@@ -27,10 +27,10 @@ struct Leased {
 impl Orders {
     /// The orders for an agent. They are left out if the digest in the request shows that the agent has them already.
     pub(crate) fn reply(&mut self, state: Arc<State>, request: &OrdersRequest) -> OrdersReply {
-        self.follow(state);
+        self.refresh(state);
 
         // The digest must tell nothing of the passwords outside the scope, and must change with the scope.
-        let is_own = |leased: &&Leased| leased.agent == request.agent && request.covers(&leased.order.deployment);
+        let is_own = |leased: &&LeasedOrder| leased.agent == request.agent && request.covers(&leased.order.deployment);
         let own = || self.leased.values().filter(is_own);
         let digest = Some(digest(Vec::from_iter(own().map(|leased| leased.digest))));
         OrdersReply {
@@ -45,11 +45,11 @@ impl Orders {
     }
 
     /// Builds the orders of those deployments again that have changed since the last state.
-    fn follow(&mut self, state: Arc<State>) {
+    fn refresh(&mut self, state: Arc<State>) {
         let mut changed = state.changed_since(&self.state);
         changed.extend(state.leases.differing(&self.state.leases).into_iter().cloned());
         for name in changed {
-            match leased(&state, &name) {
+            match build_order(&state, &name) {
                 Some(leased) => self.leased.insert(name, leased),
                 None => self.leased.remove(&name),
             };
@@ -63,7 +63,7 @@ fn digest(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
-fn leased(state: &State, name: &DeploymentName) -> Option<Leased> {
+fn build_order(state: &State, name: &DeploymentName) -> Option<LeasedOrder> {
     let deployment = state.deployments.get(name).filter(|deployment| deployment.active)?;
     let order = DeploymentOrder {
         deployment: name.clone(),
@@ -72,7 +72,7 @@ fn leased(state: &State, name: &DeploymentName) -> Option<Leased> {
         stored_as: deployment.stored_as.clone(),
         seeds: seeds(state, name, deployment),
     };
-    Some(Leased {
+    Some(LeasedOrder {
         agent: state.leases.get(name)?.agent.clone(),
         digest: digest(&order),
         order,

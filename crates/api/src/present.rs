@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::router::Router;
 
-/// How much longer than its wait the owner of a replica set may take to answer.
+/// How long the owner of a replica set may take to answer, on top of the time that it was asked to wait.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Within this time an agent has reported the source's position again, and a lag of a second is over.
@@ -35,7 +35,7 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// The present, if a request for `at` means it. Call this before the stores are opened for the request: the agent may
+    /// Lets the backup catch up as far as a request for `at` needs. Call this before the stores are opened: the agent may
     /// still hold the entries of any recent point in time.
     pub(crate) async fn present_for(&self, name: &DeploymentName, member: Option<&str>, at: &At) -> Present {
         let position = match at {
@@ -64,7 +64,7 @@ impl Presence {
 
         let tip = self.status_of(set).await.ok().and_then(|status| status.tip);
         if tip.is_some_and(|tip| Ts::from(tip) < position) {
-            self.caught_up_at(set, Ts::ZERO, Patience::Brief).await;
+            self.request_catch_up(set, Ts::ZERO, Patience::Brief).await;
         }
     }
 
@@ -81,7 +81,7 @@ impl Presence {
             None => headwater_cluster::sharding::member_of(&state, set).is_none_or(|member| !member.removed),
         };
         let sets = state.sets_of(name).filter(is_wanted);
-        let requests = sets.map(async |set| (set.clone(), self.caught_up_at(set, Ts::ZERO, patience).await));
+        let requests = sets.map(async |set| (set.clone(), self.request_catch_up(set, Ts::ZERO, patience).await));
         let mut members = join_all(requests).await;
         let mut present = Present::of(&members, self.ctx.now_ms());
 
@@ -90,8 +90,10 @@ impl Presence {
             let idle = members
                 .iter_mut()
                 .filter(|(_, progress)| progress.stored.is_some_and(|stored| stored < confirmed));
-            join_all(idle.map(async |(set, progress)| *progress = self.caught_up_at(set, confirmed, patience).await))
-                .await;
+            join_all(
+                idle.map(async |(set, progress)| *progress = self.request_catch_up(set, confirmed, patience).await),
+            )
+            .await;
             present = Present::of(&members, self.ctx.now_ms());
             present.confirmed = Some(confirmed);
         }
@@ -118,7 +120,7 @@ impl Presence {
     }
 
     /// Asks the owner of a replica set to catch up. A failure becomes the `obstacle` of the result.
-    async fn caught_up_at(&self, set: &ReplicaSetId, at_least: Ts, patience: Patience) -> CaughtUp {
+    async fn request_catch_up(&self, set: &ReplicaSetId, at_least: Ts, patience: Patience) -> CaughtUp {
         let unknown = |reason: String| CaughtUp {
             obstacle: Some(reason),
             ..CaughtUp::default()
@@ -149,7 +151,7 @@ impl Presence {
             Err(error)
                 if error.kind == RequestErrorKind::Invalid && !self.ctx.control.state().has(Feature::CatchingUp) =>
             {
-                let estimate = self.caught_up_by_lag(set, deadline).await;
+                let estimate = self.wait_until_no_lag(set, deadline).await;
                 estimate.unwrap_or_else(|| {
                     unknown("the backup lags, or no agent reports; see `headwater status`".to_owned())
                 })
@@ -160,7 +162,7 @@ impl Presence {
 
     /// For an owner of an earlier release, which cannot ask the source: a backup that has no lag a while after the request has
     /// what was confirmed before it.
-    async fn caught_up_by_lag(&self, set: &ReplicaSetId, deadline: Instant) -> Option<CaughtUp> {
+    async fn wait_until_no_lag(&self, set: &ReplicaSetId, deadline: Instant) -> Option<CaughtUp> {
         sleep(REPORTED_WITHIN).await;
         while Instant::now() < deadline {
             if let Ok(status) = self.status_of(set).await

@@ -34,7 +34,8 @@ impl Cluster {
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         match target {
             _ if disagreement.kind == DisagreementKind::StoreBehind => {}
-            // The groom would delete every snapshot that the control state does not know.
+            // The primary store is not just behind. If this cluster went on, a groom would delete every snapshot that it
+            // does not know.
             None => return conflict(describe(&state, &store, disagreement.kind)),
             Some(target) if !request.force && has_writer(ctx, target).await? => {
                 let name = &target.name;

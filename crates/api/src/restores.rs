@@ -100,7 +100,7 @@ impl Restores {
         self.local.adopt(id, token, set, Arc::new(self.clone()))
     }
 
-    /// This service over another control state.
+    /// A copy of this service that works on another control state.
     pub(crate) fn over(&self, ctx: NodeContext) -> Restores {
         Restores {
             ownership: Arc::new(Ownership::of_nothing(ctx.clone())),
@@ -109,8 +109,8 @@ impl Restores {
         }
     }
 
-    /// This service over the control state that has the restore.
-    fn keeper_of(&self, id: u64) -> Result<Restores, RequestError> {
+    /// This service on the control state that has the restore: that of the cluster, or a private one of this daemon.
+    fn service_for(&self, id: u64) -> Result<Restores, RequestError> {
         match (self.local.by_id(id), node_of(id)) {
             (Some(ctx), _) => Ok(self.over(ctx)),
             (None, Some(node)) if node == self.ctx.node => {
@@ -159,12 +159,12 @@ impl Restores {
 
     /// One restore.
     pub async fn restore(&self, id: u64) -> Result<RestoreView, RequestError> {
-        view_in(&self.keeper_of(id)?.ctx.control.state(), id, self.ctx.now_ms())
+        view_in(&self.service_for(id)?.ctx.control.state(), id, self.ctx.now_ms())
     }
 
     /// Cancels a restore. What it has written stays in the target.
     pub async fn cancel_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
-        let control = self.keeper_of(id)?.ctx.control;
+        let control = self.service_for(id)?.ctx.control;
         let ended_ms = end_time(&control.state(), self.ctx.now_ms());
         submit(&control, Command::CancelRestore { id, ended_ms }).await?;
         self.restore(id).await
@@ -172,9 +172,9 @@ impl Restores {
 
     /// Resumes a failed restore where it stopped.
     pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
-        let keeper = self.keeper_of(id)?;
-        let restore = keeper.record(id)?;
-        let orders = keeper.orders(restore.replica_set.deployment());
+        let service = self.service_for(id)?;
+        let restore = service.record(id)?;
+        let orders = service.orders(restore.replica_set.deployment());
         match &restore.following {
             Some(following) => followers::orders::resume(&orders, id, &restore, following).await?,
             None => orders.resume(id, &restore).await?,
@@ -184,16 +184,16 @@ impl Restores {
 
     /// Records what the caller has read back from the data directories of a restore.
     pub async fn record_read_back(&self, id: u64, report: ReadBackReport) -> Result<RestoreView, RequestError> {
-        let keeper = self.keeper_of(id)?;
-        restores::read_back::record_of_directories(&keeper.ctx, id, &keeper.record(id)?, report).await?;
+        let service = self.service_for(id)?;
+        restores::read_back::record_of_directories(&service.ctx, id, &service.record(id)?, report).await?;
         self.restore(id).await
     }
 
     /// The stream of a restore with the destination `archive` or `dbpath`.
     pub async fn archive(&self, id: u64) -> Result<ArchiveStream, RequestError> {
-        let keeper = self.keeper_of(id)?;
-        let restore = keeper.record(id)?;
-        let set = keeper.ownership.to_read(&restore.replica_set).await?;
+        let service = self.service_for(id)?;
+        let restore = service.record(id)?;
+        let set = service.ownership.to_read(&restore.replica_set).await?;
         restores::archive(&set, id, &restore).await
     }
 

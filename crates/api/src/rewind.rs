@@ -73,7 +73,7 @@ impl Past {
         } else {
             Ts::ZERO
         };
-        let reading = reading.of(self.caught_up(name, &request.options, last_write).await?);
+        let reading = reading.of(self.wait_for_backup(name, &request.options, last_write).await?);
 
         let names = Namespaces::One(namespace.clone());
         let planned = reading.despite_grooms(|| async {
@@ -108,7 +108,7 @@ impl Past {
         }
 
         if is_source {
-            view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
+            view.snapshot = Some(self.take_snapshot_and_wait(name).await?.to_string());
         }
 
         let mut session = Session::start(&live).await?;
@@ -139,7 +139,7 @@ impl Past {
 
     /// The deployment, once its backup has reached a position. It is opened again for each look, because a daemon that
     /// does not own it sees the stores only as they were when it opened them.
-    async fn caught_up(
+    async fn wait_for_backup(
         &self,
         name: &DeploymentName,
         options: &ReadOptions,
@@ -163,7 +163,7 @@ impl Past {
         }
     }
 
-    async fn complete_snapshot(&self, name: &DeploymentName) -> Result<SnapshotId, RequestError> {
+    async fn take_snapshot_and_wait(&self, name: &DeploymentName) -> Result<SnapshotId, RequestError> {
         let mut snapshot = self.snapshots.take_snapshot(name, false).await?;
         while !snapshot.complete {
             sleep(POLL_INTERVAL).await;

@@ -23,7 +23,8 @@ pub(crate) const SHORT: Duration = Duration::from_secs(5);
 /// How long the owner may take to answer a request with a frame, which it must make durable first.
 pub(crate) const LONG: Duration = Duration::from_secs(45);
 /// How long the leader may take if the request can also be answered without it.
-pub(crate) const COURTESY: Duration = Duration::from_millis(1500);
+pub(crate) const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The pause before the leader is asked again, while there is none.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends requests to the node that must answer them.
@@ -50,12 +51,12 @@ impl Router {
         &self,
         id: NodeId,
         request: PeerRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, RequestError> {
         if id == self.ctx.node {
             self.call_self(request, Bytes::new()).await
         } else {
-            rpc::ask(self.ctx.control.transport().as_ref(), id, &request, &[], patience).await
+            rpc::ask(self.ctx.control.transport().as_ref(), id, &request, &[], timeout).await
         }
     }
 
@@ -75,7 +76,7 @@ impl Router {
         set: &ReplicaSetId,
         request: PeerRequest,
         frame: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
@@ -94,7 +95,7 @@ impl Router {
         let transport = control.transport();
         tokio::select! {
             biased;
-            answer = rpc::ask(transport.as_ref(), owner, &request, &frame, patience) => answer,
+            answer = rpc::ask(transport.as_ref(), owner, &request, &frame, timeout) => answer,
             _ = moved => {
                 let message = format!("{set} moved from node {owner} to another node; try again");
                 Err(RequestError::new(RequestErrorKind::Unavailable, message))
@@ -106,25 +107,25 @@ impl Router {
     pub async fn call_leader<T: DeserializeOwned>(
         &self,
         request: PeerRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, RequestError> {
         if self.ctx.control.is_leader() {
             self.call_self(request, Bytes::new()).await
         } else {
-            self.call_remote_leader(request, patience).await
+            self.call_remote_leader(request, timeout).await
         }
     }
 
-    /// Like [`Router::call_leader`], but waits for an election and asks again until `patience` is over. Only for requests
+    /// Like [`Router::call_leader`], but waits for an election and asks again until `timeout` is over. Only for requests
     /// that are safe to repeat.
     pub async fn call_leader_with_retry<T: DeserializeOwned>(
         &self,
         request: PeerRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, RequestError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
-            match self.call_leader(request.clone(), patience).await {
+            match self.call_leader(request.clone(), timeout).await {
                 Err(error) if error.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
                     sleep(ELECTION_PAUSE).await;
                 }
@@ -136,18 +137,18 @@ impl Router {
     pub async fn call_remote_leader<T: DeserializeOwned>(
         &self,
         request: PeerRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
         let Some(leader) = control.leader().filter(|leader| *leader != self.ctx.node) else {
             let message = headwater_cluster::ControlError::NoLeader.to_string();
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         };
-        rpc::ask(control.transport().as_ref(), leader, &request, &[], patience).await
+        rpc::ask(control.transport().as_ref(), leader, &request, &[], timeout).await
     }
 
     /// Like [`Router::call_leader`], but waits only briefly. For answers that are only displayed, or that this node can estimate.
     pub async fn try_call_leader<T: DeserializeOwned>(&self, request: PeerRequest) -> Result<T, RequestError> {
-        self.call_leader(request, COURTESY).await
+        self.call_leader(request, OPTIONAL_CALL_TIMEOUT).await
     }
 }

@@ -234,7 +234,7 @@ fn change_command(
     Ok(Command::SetSchedule {
         name: name.clone(),
         interval_s: change.interval_seconds.unwrap_or(old.timetable.interval_s),
-        reference: reference(&old.timetable.reference, change, now_ms)?,
+        reference: changed_reference(&old.timetable.reference, change, now_ms)?,
         retention: change.retention.applied_to(old.retention),
         now_ms,
     })
@@ -262,7 +262,7 @@ fn report_view(report: GroomReport) -> GroomDone {
 }
 
 /// Adds to the view of a snapshot the reasons why it is kept.
-pub(crate) fn explain(view: &mut SnapshotView, plan: Option<&RetentionPlan>) {
+pub(crate) fn add_keep_reasons(view: &mut SnapshotView, plan: Option<&RetentionPlan>) {
     let kept = plan.and_then(|plan| plan.kept.iter().find(|(id, _)| *id == view.id));
     view.keep_reasons = kept.into_iter().flat_map(|(_, reasons)| reasons).copied().collect();
     view.kept_because = view
@@ -283,7 +283,7 @@ fn reference_text(reference: &ReferenceTime) -> (String, String) {
 }
 
 /// The minutes of `HH:MM`, with hours up to 23.
-fn minutes(text: &str) -> Option<u16> {
+fn parse_minutes(text: &str) -> Option<u16> {
     let (hours, minutes) = text.split_once(':')?;
     let two_digits = |text: &str| {
         if text.len() == 2 {
@@ -297,7 +297,7 @@ fn minutes(text: &str) -> Option<u16> {
     (hours < 24 && minutes < 60).then_some(hours * 60 + minutes)
 }
 
-fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Result<ReferenceTime, RequestError> {
+fn changed_reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Result<ReferenceTime, RequestError> {
     let invalid = |message: String| RequestError::new(RequestErrorKind::Invalid, message);
     // If neither is changed, the offset must not be computed again: after a change to summer time it would look like a
     // new reference time.
@@ -307,7 +307,9 @@ fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Resul
 
     let minute = match &change.reference {
         None => old.minute,
-        Some(text) => minutes(text).ok_or_else(|| invalid(format!("{text:?} is not a time of day such as 04:30")))?,
+        Some(text) => {
+            parse_minutes(text).ok_or_else(|| invalid(format!("{text:?} is not a time of day such as 04:30")))?
+        }
     };
 
     let zone = change.zone.as_deref().or(old.zone.as_deref());
@@ -315,7 +317,7 @@ fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Resul
         None => (old.offset_minutes, None),
         Some("Z" | "UTC" | "utc") => (0, None),
         Some(text) => {
-            let known = offset(text)
+            let known = parse_offset(text)
                 .map(|offset| (offset, None))
                 .or_else(|| named_zone(text, now_ms));
             known.ok_or_else(|| {
@@ -334,10 +336,10 @@ fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Resul
 }
 
 /// The minutes of `+HH:MM` and `-HH:MM`.
-fn offset(text: &str) -> Option<i16> {
+fn parse_offset(text: &str) -> Option<i16> {
     match text.split_at_checked(1)? {
-        ("+", rest) => minutes(rest).map(|minutes| minutes as i16),
-        ("-", rest) => minutes(rest).map(|minutes| -(minutes as i16)),
+        ("+", rest) => parse_minutes(rest).map(|minutes| minutes as i16),
+        ("-", rest) => parse_minutes(rest).map(|minutes| -(minutes as i16)),
         _ => None,
     }
 }
@@ -370,14 +372,14 @@ mod tests {
             zone: None,
         };
         assert_eq!(reference_text(&old), ("04:30".to_owned(), "-05:30".to_owned()));
-        assert_eq!(reference(&old, &change(None, None), 0).unwrap(), old);
+        assert_eq!(changed_reference(&old, &change(None, None), 0).unwrap(), old);
         for (time, zone, minute, offset_minutes) in [
             (None, Some("UTC"), 270, 0),
             (Some("23:59"), None, 1439, -330),
             (Some("00:00"), Some("+14:00"), 0, 840),
             (None, Some("-05:30"), 270, -330),
         ] {
-            let read = reference(&old, &change(time, zone), 0).unwrap();
+            let read = changed_reference(&old, &change(time, zone), 0).unwrap();
             assert_eq!((read.minute, read.offset_minutes), (minute, offset_minutes));
         }
         for (time, zone) in [
@@ -388,7 +390,10 @@ mod tests {
             (None, Some("Europe/Atlantis")),
             (None, Some("")),
         ] {
-            assert!(reference(&old, &change(time, zone), 0).is_err(), "{time:?} {zone:?}");
+            assert!(
+                changed_reference(&old, &change(time, zone), 0).is_err(),
+                "{time:?} {zone:?}"
+            );
         }
     }
 
@@ -397,7 +402,7 @@ mod tests {
         /// 2026-07-01T00:00:00Z.
         const SUMMER_MS: i64 = 1_782_864_000_000;
         let old = ReferenceTime::default();
-        let summer = reference(&old, &change(Some("02:00"), Some("europe/berlin")), SUMMER_MS).unwrap();
+        let summer = changed_reference(&old, &change(Some("02:00"), Some("europe/berlin")), SUMMER_MS).unwrap();
         assert_eq!((summer.offset_minutes, summer.minute), (120, 120));
         assert_eq!(
             reference_text(&summer),
@@ -405,13 +410,16 @@ mod tests {
         );
         // The zone stays if only the time is changed, and nothing changes if neither is.
         const WINTER_MS: i64 = SUMMER_MS + 180 * 86_400_000;
-        let winter = reference(&summer, &change(Some("03:00"), None), WINTER_MS).unwrap();
+        let winter = changed_reference(&summer, &change(Some("03:00"), None), WINTER_MS).unwrap();
         assert_eq!(
             (winter.offset_minutes, winter.zone.as_deref()),
             (60, Some("Europe/Berlin"))
         );
-        assert_eq!(reference(&summer, &change(None, None), WINTER_MS).unwrap(), summer);
-        let utc = reference(&summer, &change(None, Some("UTC")), WINTER_MS).unwrap();
+        assert_eq!(
+            changed_reference(&summer, &change(None, None), WINTER_MS).unwrap(),
+            summer
+        );
+        let utc = changed_reference(&summer, &change(None, Some("UTC")), WINTER_MS).unwrap();
         assert_eq!((utc.offset_minutes, utc.zone), (0, None));
     }
 }

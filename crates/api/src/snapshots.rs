@@ -66,6 +66,7 @@ impl Snapshots {
         Ok(SnapshotView { behind, ..view })
     }
 
+    /// Lets the backup catch up, and returns how far a snapshot would still be behind the source.
     async fn behind_for_snapshot(&self, set: &ReplicaSetId, current: bool) -> Option<Behind> {
         // A scan that has not ended yet will end after every write so far, and the snapshot waits for it.
         if self.ctx.control.state().replica_sets.get(set)?.phase <= Phase::Transferring {
@@ -83,7 +84,7 @@ impl Snapshots {
             .await?
             .into_iter()
             .find(|snapshot| snapshot.id == *id);
-        found.ok_or_else(|| self.checkpoint_failed(name, id))
+        found.ok_or_else(|| self.missing_snapshot_error(name, id))
     }
 
     /// Deletes a snapshot; a groom removes its image once it has left the trash. The last restorable snapshot of a

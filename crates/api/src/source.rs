@@ -64,7 +64,7 @@ impl Deployments {
         // Read again after the trial: if the trial could not reach the source while the backup still streams, the new
         // string is wrong.
         let positions = self.positions(&sets).await?;
-        let source = Source {
+        let source = SourceChange {
             name,
             known,
             stored,
@@ -139,7 +139,7 @@ impl Deployments {
 }
 
 /// A deployment whose source is about to change.
-struct Source<'a> {
+struct SourceChange<'a> {
     name: &'a DeploymentName,
     known: &'a Deployment,
     /// The replica set whose data are stored; `None` for a sharded cluster, and if no agent has reached the source yet.
@@ -153,19 +153,23 @@ struct Source<'a> {
 /// The decision about a change.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Decision {
+    /// If the replica set has a new name: that name, with the one under which its backup is stored.
     stored_as: BTreeMap<String, String>,
+    /// Whether a new initial sync begins.
     resync: bool,
+    /// Why no agent could try the string, if it is accepted all the same.
     untried: Option<String>,
 }
 
-impl Source<'_> {
+impl SourceChange<'_> {
     fn rejection(&self, reason: &str) -> RequestError {
         let message = format!("{reason}. Nothing was changed: {} is backed up as before", self.name);
         RequestError::new(RequestErrorKind::Conflict, message)
     }
 
+    /// Accepts or rejects the change by what an agent has found; `tried` is `None` if no agent answered.
     fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, RequestError> {
-        let untried = |reason: String| {
+        let accept_untried = |reason: String| {
             if self.has_same_hosts && !new_source {
                 // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
                 // go on, as after every lost connection.
@@ -182,7 +186,7 @@ impl Source<'_> {
         let Some(tried) = tried else {
             let reason = "no agent tested the connection string: start one with `headwater agent --key-file AGENT_KEY_FILE`, \
                        or upgrade the running agent";
-            return untried(reason.to_owned());
+            return accept_untried(reason.to_owned());
         };
 
         let is_lost = match &tried.fault {
@@ -202,7 +206,7 @@ impl Source<'_> {
                 )));
             }
             Some(StreamProblem::Unreachable { detail }) => {
-                return untried(format!("the source is not reachable: {detail}"));
+                return accept_untried(format!("the source is not reachable: {detail}"));
             }
             Some(StreamProblem::Refused { detail, cure }) => {
                 return Err(self.rejection(&format!(
@@ -287,7 +291,7 @@ mod tests {
             members: BTreeMap::new(),
         });
         let stored = "shop/rs0".parse().unwrap();
-        let source = Source {
+        let source = SourceChange {
             name: &name,
             known: &known,
             stored: (!case.is_cluster).then_some(&stored),

@@ -30,7 +30,7 @@ use crate::Api;
 use crate::server::Server;
 
 /// How long a command may take at the leader before its outcome is unknown.
-const SUBMIT_PATIENCE: Duration = Duration::from_secs(6);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What a daemon runs on.
 pub struct Environment {
@@ -326,7 +326,7 @@ fn with_timeouts(settings: &Settings, raft: headwater_cluster::Settings) -> head
         heartbeat_ms: settings.heartbeat_ms,
         election_min_ms: settings.heartbeat_ms * 25 / 6,
         election_max_ms: settings.heartbeat_ms * 20 / 3,
-        submit_timeout: SUBMIT_PATIENCE,
+        submit_timeout: SUBMIT_TIMEOUT,
         ..raft
     }
 }

@@ -24,7 +24,7 @@ use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
 use crate::router::Router;
-use crate::schedule::explain;
+use crate::schedule::add_keep_reasons;
 use crate::{checkpoints, warnings};
 
 /// The state of the backups, and what can be restored.
@@ -88,15 +88,15 @@ impl StatusViews {
         let views: Vec<_> = of_deployment
             .map(|((set, id), snapshot)| {
                 let mut view = snapshot_view(state, set, id, snapshot);
-                explain(&mut view, plans.get(set));
+                add_keep_reasons(&mut view, plans.get(set));
                 if self.store.is_emptied() {
                     view.damaged = Some(store_problems::EMPTIED.to_owned());
                 }
                 (snapshot.asked_ms, view)
             })
             .collect();
-        let mut views = checkpoints::joined(views, state);
-        views.extend(checkpoints::open_views(state, name));
+        let mut views = checkpoints::merge_member_snapshots(views, state);
+        views.extend(checkpoints::unfinished_snapshot(state, name));
 
         // The members of a cluster share their positions, but each counts its own incarnations.
         let is_sharded = state
@@ -123,6 +123,7 @@ impl StatusViews {
         let state = self.ctx.control.state();
 
         let mut ranges = Vec::new();
+        // The ranges of a whole cluster have no mark for damage, so they are computed from ranges that are not split by it.
         let mut unsplit_ranges = Vec::new();
         for id in self.ctx.sets_of(name) {
             let set = self.ownership.to_read(&id).await?;
@@ -132,19 +133,21 @@ impl StatusViews {
                 by_incarnation.entry(base.incarnation).or_default().push(base);
             }
 
-            for (incarnation, all) in by_incarnation {
+            for (incarnation, all_bases) in by_incarnation {
                 let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
-                let intact = all.iter().filter(|base| !base.is_damaged()).cloned().collect();
-                let intact = offered(intact, incarnation, &oplog);
-                let view = |(range, damaged)| TimelineRange {
+                let intact_bases = all_bases.iter().filter(|base| !base.is_damaged()).cloned().collect();
+                let intact = ranges_from_snapshots(intact_bases, incarnation, &oplog);
+                let view = |range, damaged| TimelineRange {
                     replica_set: id.clone(),
                     incarnation,
                     range,
                     damaged,
                 };
-                for range in offered(all, incarnation, &oplog) {
-                    unsplit_ranges.push(view((range, false)));
-                    ranges.extend(by_damage(range, &intact).into_iter().map(view));
+                for range in ranges_from_snapshots(all_bases, incarnation, &oplog) {
+                    unsplit_ranges.push(view(range, false));
+                    for (part, is_damaged) in split_by_damage(range, &intact) {
+                        ranges.push(view(part, is_damaged));
+                    }
                 }
             }
         }
@@ -162,7 +165,10 @@ impl StatusViews {
         })
     }
 
-    /// The cluster times at which every member of that time can be restored; empty for a replica set.
+    /// The ranges in which a sharded cluster can be restored as a whole; empty for a replica set.
+    ///
+    /// Shards come and go, so time is divided into *eras* in which they stay the same. A point in time counts if the config
+    /// servers and all shards of its era have it among their `ranges`.
     async fn whole_cluster(
         &self,
         state: &State,
@@ -174,17 +180,17 @@ impl StatusViews {
         };
 
         let mut all_eras = Vec::new();
-        let mut members = Vec::new();
+        let mut ranges_with_backups = Vec::new();
         for member_range in ranges {
-            members.push((member_range, self.ownership.to_read(&member_range.replica_set).await?));
+            ranges_with_backups.push((member_range, self.ownership.to_read(&member_range.replica_set).await?));
         }
 
-        let of_config = || {
-            members
+        let config_ranges = || {
+            ranges_with_backups
                 .iter()
                 .filter(|(member_range, _)| member_range.replica_set == id)
         };
-        for (member_range, config) in of_config() {
+        for (member_range, config) in config_ranges() {
             let range = Restorable {
                 incarnation: member_range.incarnation,
                 from: member_range.range.from.into(),
@@ -197,8 +203,8 @@ impl StatusViews {
             let own = ranges.iter().filter(|range| range.replica_set.set() == set);
             own.map(|range| range.range).collect()
         });
-        match of_config().next() {
-            Some((_, config)) => hidden::remove_unresolvable(whole, config, &members).await,
+        match config_ranges().next() {
+            Some((_, config)) => hidden::remove_unresolvable(whole, config, &ranges_with_backups).await,
             None => Ok(whole),
         }
     }
@@ -216,12 +222,16 @@ pub(crate) fn restorable(
     let mut bases = bases(state, id, record);
     // A store that lacks the oplog before a snapshot was set back, so it lacks that snapshot too.
     bases.retain(|base| oplog_range.is_none_or(|range| base.at.ts <= range.tip.ts));
-    offered(bases, incarnation, &undamaged(state, id, oplog_range))
+    ranges_from_snapshots(bases, incarnation, &undamaged(state, id, oplog_range))
 }
 
-/// Counts only what can be restored from a snapshot. The recovery image may be replaced at any moment, and what depends
-/// on it alone would be gone.
-fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[ContiguousRange]) -> Vec<Range> {
+/// The ranges of one incarnation that a snapshot and the oplog after it can restore. The recovery image is ignored: it may be
+/// replaced at any moment, and what depends on it alone would be gone.
+fn ranges_from_snapshots(
+    mut bases: Vec<Base>,
+    incarnation: Incarnation,
+    oplog_ranges: &[ContiguousRange],
+) -> Vec<Range> {
     bases.retain(|base| base.incarnation == incarnation && base.snapshot.is_some());
     let has_oplog = |at| oplog_ranges.iter().any(|range| range.start <= at && at <= range.tip);
     let newest = bases.iter().map(|base| base.at).max();
@@ -237,7 +247,7 @@ fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[Conti
 }
 
 /// Splits a range into parts, each with whether it is damaged: a part is damaged if none of the sorted `intact` ranges has it.
-fn by_damage(range: Range, intact: &[Range]) -> Vec<(Range, bool)> {
+fn split_by_damage(range: Range, intact: &[Range]) -> Vec<(Range, bool)> {
     let part = |from: u64, to: u64| Range {
         from: Ts(from).into(),
         to: Ts(to).into(),
@@ -331,10 +341,13 @@ mod tests {
             from: Ts(from).into(),
             to: Ts(to).into(),
         };
-        assert_eq!(by_damage(range(10, 40), &[range(10, 40)]), [(range(10, 40), false)]);
-        assert_eq!(by_damage(range(10, 40), &[range(1, 5)]), [(range(10, 40), true)]);
         assert_eq!(
-            by_damage(range(10, 40), &[range(20, 30)]),
+            split_by_damage(range(10, 40), &[range(10, 40)]),
+            [(range(10, 40), false)]
+        );
+        assert_eq!(split_by_damage(range(10, 40), &[range(1, 5)]), [(range(10, 40), true)]);
+        assert_eq!(
+            split_by_damage(range(10, 40), &[range(20, 30)]),
             [(range(10, 19), true), (range(20, 30), false), (range(31, 40), true)]
         );
     }
@@ -347,7 +360,7 @@ mod tests {
             tip: at(tip),
         };
         let offered = |bases: Vec<Base>, oplog_ranges: &[ContiguousRange]| -> Vec<(u32, u32)> {
-            let ranges = super::offered(bases, Incarnation(1), oplog_ranges).into_iter();
+            let ranges = super::ranges_from_snapshots(bases, Incarnation(1), oplog_ranges).into_iter();
             ranges.map(|range| (range.from.t, range.to.t)).collect()
         };
         let (snapshot, recovery_image) = (|n| base(n, true), |n| base(n, false));

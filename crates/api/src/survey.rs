@@ -34,16 +34,22 @@ use crate::checkpoints;
 use crate::status::{StatusViews, restorable};
 
 /// How long the owner of a replica set may take to report its state.
-const PATIENCE: Duration = Duration::from_secs(2);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
 /// After so many seconds, the status of a replica set does without its stores. Opening them usually takes less than one.
 const OPENING_WAIT_SECONDS: u32 = 5;
 /// How long the store may take to show the oplog of a replica set whose owner does not answer.
-const STORE_PATIENCE: Duration = Duration::from_secs(3);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The status of one replica set in a survey.
+struct SetReport {
+    status: ReplicaSetStatus,
+    /// `false` if the owner did not answer, so that the status has only what the control state and the store show.
+    is_from_owner: bool,
+}
 
 /// The result of a survey.
 pub(crate) struct Survey {
-    /// The status of each replica set, and whether its owner reported it.
-    sets: BTreeMap<ReplicaSetId, (ReplicaSetStatus, bool)>,
+    sets: BTreeMap<ReplicaSetId, SetReport>,
     /// Why agents cannot open a stream, for the deployments that the leader can judge.
     unopened: BTreeMap<DeploymentName, Vec<Problem>>,
     /// Why the state of a replica set is not known, if there is one.
@@ -63,13 +69,13 @@ impl Survey {
     fn into_statuses(self, views: &StatusViews, state: &State) -> Vec<ReplicaSetStatus> {
         self.sets
             .into_values()
-            .map(|(status, _)| views.with_last_snapshot(state, status))
+            .map(|report| views.with_last_snapshot(state, report.status))
             .collect()
     }
 
     /// The facts from which alerts are made.
     pub fn alert_inputs(&self, views: &StatusViews) -> AlertInputs {
-        let answered = self.sets.iter().filter(|(_, (_, is_from_owner))| *is_from_owner);
+        let answered = self.sets.iter().filter(|(_, report)| report.is_from_owner);
         let now_ms = views.ctx.now_ms();
         let health_of = |status: &ReplicaSetStatus| ReplicaSetHealth {
             tip_s: status.tip.map(|at| at.t),
@@ -88,7 +94,7 @@ impl Survey {
 
         AlertInputs {
             sets: answered
-                .map(|(set, (status, _))| (set.clone(), health_of(status)))
+                .map(|(set, report)| (set.clone(), health_of(&report.status)))
                 .collect(),
             unreached: self.unopened.clone(),
             nodes: views.peers.health(),
@@ -101,12 +107,12 @@ impl Survey {
 
     /// The state of a deployment: the worst of its own and those of its replica sets.
     pub fn health(&self, state: &State, name: &DeploymentName, now_ms: i64) -> Health {
-        let is_there = |set: &ReplicaSetId| member_of(state, set).is_none_or(|member| !member.removed);
+        let is_current_member = |set: &ReplicaSetId| member_of(state, set).is_none_or(|member| !member.removed);
         let sets: Vec<&ReplicaSetStatus> = self
             .sets
             .range(ReplicaSetId::all_of(name))
-            .filter(|(set, _)| is_there(set))
-            .map(|(_, (status, _))| status)
+            .filter(|(set, _)| is_current_member(set))
+            .map(|(_, report)| &report.status)
             .collect();
         let is_complete = !sets.is_empty() && sets.iter().all(|set| set.phase == Phase::Complete);
 
@@ -120,7 +126,7 @@ impl Survey {
             }
         }
 
-        let is_unseen = |set: &ReplicaSetId| is_there(set) && !self.sets.contains_key(set);
+        let is_unseen = |set: &ReplicaSetId| is_current_member(set) && !self.sets.contains_key(set);
         if let Some(error) = &self.last_error
             && state.sets_of(name).any(is_unseen)
         {
@@ -184,7 +190,7 @@ impl StatusViews {
         let mut sets = BTreeMap::new();
         let mut last_error = None;
         for (set, answer) in join_all(requests).await {
-            let (mut status, is_from_owner) = match answer {
+            let mut report = match answer {
                 Ok(found) => found,
                 // The replica set was removed meanwhile.
                 Err(error) if error.kind == RequestErrorKind::NotFound => continue,
@@ -194,9 +200,9 @@ impl StatusViews {
                 }
             };
             if let Some(reported) = unopened.get(set.deployment()) {
-                add_agent_problem(&mut status, reported, now_ms);
+                add_agent_problem(&mut report.status, reported, now_ms);
             }
-            sets.insert(set, (status, is_from_owner));
+            sets.insert(set, report);
         }
 
         Survey {
@@ -283,17 +289,13 @@ impl StatusViews {
         }
     }
 
-    /// The status that the owner reports, with `true`. If the owner does not answer, what this node can see, with `false`.
-    async fn replica_set_status(
-        &self,
-        state: &State,
-        id: &ReplicaSetId,
-    ) -> Result<(ReplicaSetStatus, bool), RequestError> {
+    /// The status that the owner reports or, if it does not answer, what this node can see.
+    async fn replica_set_status(&self, state: &State, id: &ReplicaSetId) -> Result<SetReport, RequestError> {
         let answer = if self.router.is_local(id) {
             self.local_status(id).await
         } else {
             self.router
-                .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
+                .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), OWNER_TIMEOUT)
                 .await
         };
 
@@ -301,7 +303,7 @@ impl StatusViews {
             Err(error) if error.kind == RequestErrorKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
                 let read = async { range_to_tip(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
-                let oplog_range = match timeout(STORE_PATIENCE, read).await {
+                let oplog_range = match timeout(STORE_TIMEOUT, read).await {
                     Ok(Ok(range)) => range,
                     // Neither a missing master key nor a store that does not answer may hide the state of all others.
                     Ok(Err(other)) if other.kind != RequestErrorKind::Unavailable => return Err(other),
@@ -310,16 +312,22 @@ impl StatusViews {
 
                 let mut problems = alerts::open_problems(state, &id.to_string());
                 problems.push(Problem::hindered(self.ctx.now_ms(), error.message.clone()));
-                let mut status = self.status_with(state, id, record, oplog_range, problems);
+                let mut status = self.unopened_status(state, id, record, oplog_range, problems);
                 status.problem.get_or_insert(error.message);
-                Ok((status, false))
+                Ok(SetReport {
+                    status,
+                    is_from_owner: false,
+                })
             }
-            answer => Ok((answer?, true)),
+            answer => Ok(SetReport {
+                status: answer?,
+                is_from_owner: true,
+            }),
         }
     }
 
     /// The status of a replica set that is not open here, with these conditions and those that always hold.
-    fn status_with(
+    fn unopened_status(
         &self,
         state: &State,
         id: &ReplicaSetId,
@@ -424,12 +432,12 @@ impl StatusViews {
             if problems.is_empty() {
                 return None;
             }
-            Some(self.status_with(&state, id, record, None, problems))
+            Some(self.unopened_status(&state, id, record, None, problems))
         };
 
         let mut opened = std::pin::pin!(self.opened_status(id));
         for _ in 0..OPENING_WAIT_SECONDS {
-            match timeout(PATIENCE / 2, &mut opened).await {
+            match timeout(Duration::from_secs(1), &mut opened).await {
                 Ok(Ok(status)) => return Ok(status),
                 Ok(Err(error)) => return without_store().ok_or(error),
                 Err(_) => {}

@@ -184,7 +184,7 @@ fn summary(view: &UndoView) -> String {
     )
 }
 
-/// Whether a run without an outcome has lost its daemon, so that it is no rival of another one. The backup reaches `end`.
+/// Whether a run without an outcome has lost its daemon, so that it is no rival of another one. The backup ends at `end`.
 fn has_died(age_seconds: Option<u64>, last_write: Ts, end: Ts) -> bool {
     age_seconds > Some(SILENT_SECONDS) && u64::from(end.seconds().saturating_sub(last_write.seconds())) > SILENT_SECONDS
 }

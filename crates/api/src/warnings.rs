@@ -34,7 +34,7 @@ pub(crate) fn of_deployment(state: &State, name: &DeploymentName, sets: &[Replic
         )
     });
     unmatched
-        .chain(present_sets.iter().copied().filter_map(of_unreadable))
+        .chain(present_sets.iter().copied().filter_map(unreadable_warning))
         .collect()
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn reads_accounts(set: &ReplicaSetStatus) -> Option<bool> {
     Some(!names.any(|name| name.holds_accounts()))
 }
 
-fn of_unreadable(set: &ReplicaSetStatus) -> Option<String> {
+fn unreadable_warning(set: &ReplicaSetStatus) -> Option<String> {
     let names = Vec::from_iter(
         set.unreadable
             .as_ref()?
