@@ -15,7 +15,7 @@ use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
 use headwater_host::real::{
     Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, raise_open_files,
-    warn_of_open,
+    warn_if_not_private,
 };
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
@@ -58,7 +58,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         "Headwater starts"
     );
     for directory in store_directories(settings).chain([&settings.dir]) {
-        warn_of_open(directory);
+        warn_if_not_private(directory);
     }
 
     let host = Host::real()?;

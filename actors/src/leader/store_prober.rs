@@ -39,7 +39,7 @@ impl Supervised for StoreProber {
 
     async fn build((ctx, store): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         // Another leader may have probed the store since this node last did.
-        store.doubt();
+        store.forget_soundness();
         Ok(StoreProber {
             ctx,
             store,

@@ -16,7 +16,7 @@ use headwater_node::submit::{submit, submit_by};
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_store::objects::tidied;
+use headwater_store::objects::log_failed_cleanup;
 
 use crate::router::{Router, SHORT};
 use crate::source_guard;
@@ -239,7 +239,7 @@ impl Deployments {
         };
         self.ctx
             .host
-            .spawn(async move { tidied("the objects of a removed deployment", erase.await) })
+            .spawn(async move { log_failed_cleanup("the objects of a removed deployment", erase.await) })
             .detach();
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
 use headwater_node::error::not_found;
-use headwater_node::probed_store::unshareable;
+use headwater_node::probed_store::why_unshareable;
 use headwater_node::submit::submit;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{JoinReply, PeerRequest};
@@ -25,7 +25,7 @@ impl Cluster {
         address: String,
         program: &[u8],
     ) -> Result<JoinReply, RequestError> {
-        if let Some(reason) = unshareable(&self.ctx.tuning.probed_stores) {
+        if let Some(reason) = why_unshareable(&self.ctx.tuning.probed_stores) {
             return Err(RequestError::new(RequestErrorKind::Conflict, reason));
         }
 

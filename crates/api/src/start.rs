@@ -18,7 +18,7 @@ use headwater_host::{Host, Kv, Serve};
 use headwater_model::KeyRole;
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
-use headwater_node::probed_store::unshareable;
+use headwater_node::probed_store::why_unshareable;
 use headwater_node::settings::{LossLimits, Tuning};
 use headwater_peers::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
 use headwater_protocol::internal::STRANGERS;
@@ -213,7 +213,7 @@ async fn enrol(
     } else {
         tuning.seeds.clone()
     };
-    if let Some(reason) = unshareable(&tuning.probed_stores)
+    if let Some(reason) = why_unshareable(&tuning.probed_stores)
         && is_new
         && !ask.is_empty()
     {

@@ -18,7 +18,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
 use headwater_store::health::{Monitored, StoreHealth};
-use headwater_store::objects::{StoreError, tidied};
+use headwater_store::objects::{StoreError, log_failed_cleanup};
 use headwater_store::sealed::record;
 use tokio::time::Instant;
 
@@ -220,7 +220,7 @@ impl Writer {
         let deleted = self
             .deletions
             .turn(catalog.objects.as_ref(), &mut catalog.contents.state);
-        tidied("what a copy no longer needs", deleted.await);
+        log_failed_cleanup("what a copy no longer needs", deleted.await);
         if may_start_job {
             self.next_job(&first).await
         } else {

@@ -23,7 +23,7 @@ pub use entropy::OsEntropy;
 pub use exit::ProcessExit;
 pub use memory_limit::{machine_memory, memory_limit};
 pub use open_files::{open_files_limit, raise_open_files};
-pub use private::{keep_private, warn_of_open};
+pub use private::{keep_private, warn_if_not_private};
 pub use sled_kv::SledKv;
 pub use tasks::{NoRuntime, Threads, TokioTasks};
 pub use text_file::{read_pem, read_text};

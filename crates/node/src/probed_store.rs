@@ -138,7 +138,7 @@ impl ProbedStore {
     }
 
     /// Forgets that it was sound, since the former leader may have found a fault later.
-    pub fn doubt(&self) {
+    pub fn forget_soundness(&self) {
         let mut finding = self.finding.lock();
         if *finding == Finding::Sound {
             *finding = Finding::Unknown;
@@ -192,7 +192,7 @@ pub fn safeties(ctx: &NodeContext) -> Vec<(String, StoreSafety)> {
 }
 
 /// Why the stores cannot be shared with another daemon, if they cannot.
-pub fn unshareable(stores: &[Arc<ProbedStore>]) -> Option<String> {
+pub fn why_unshareable(stores: &[Arc<ProbedStore>]) -> Option<String> {
     let mut primaries = stores.iter().filter(|store| store.copy_name().is_none());
     primaries.find_map(|store| {
         Some(format!(

@@ -117,7 +117,10 @@ impl KnownAgents {
             }
             if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
                 let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
-                return Some((name, health::of_stream(&known.fault, since_ms).into_iter().collect()));
+                return Some((
+                    name,
+                    health::stream_problem(&known.fault, since_ms).into_iter().collect(),
+                ));
             }
             if state.sets_of(name).next().is_some() {
                 // The owners of its replica sets know whether an agent streams it.

@@ -102,7 +102,7 @@ pub async fn join(
                 // The store may not be claimed yet, and only the founder claims it.
                 wait_for_owner(objects).await?;
             }
-            match claim_for(objects, &identity, had_stores, ownership::lost).await {
+            match claim_for(objects, &identity, had_stores, ownership::lost_claim_error).await {
                 // This node had a vote before, and keeps voting while the store does not answer.
                 Err(error @ StoreError::Unavailable { .. }) if had_stores || !identity.founder => {
                     tracing::warn!("the claim in the store could not be checked yet: {error}")
@@ -133,7 +133,7 @@ pub async fn join(
             tracing::info!(%node, cluster = identity.cluster, "this node was given its number");
 
             wait_for_owner(objects).await?;
-            claim_for(objects, &identity, false, ownership::lost).await?;
+            claim_for(objects, &identity, false, ownership::lost_claim_error).await?;
             node
         }
     };
@@ -156,7 +156,13 @@ pub async fn claim_separate_stores(
 ) -> Result<(), JoinError> {
     let had_stores = identity.had_stores(kv)?;
     for store in separate_stores {
-        let claimed = claim_for(store.as_ref(), identity, had_stores, ownership::lost_separate_store).await;
+        let claimed = claim_for(
+            store.as_ref(),
+            identity,
+            had_stores,
+            ownership::lost_separate_claim_error,
+        )
+        .await;
         claimed.map_err(JoinError::SeparateStore)?;
     }
 
@@ -190,13 +196,13 @@ async fn claim_for(
         None if identity.founder && !had_stores => ownership::write_owner(objects, &identity.cluster).await,
         None => match ownership::reclaim(objects, &identity.cluster).await? {
             ClusterTraces::Of(owner) if owner == identity.cluster => Ok(()),
-            ClusterTraces::Of(owner) => Err(ownership::another(&owner)),
+            ClusterTraces::Of(owner) => Err(ownership::other_owner_error(&owner)),
             ClusterTraces::Unknown => Err(lost_claim_error()),
             ClusterTraces::None if identity.founder => Err(claim_missing(&identity.cluster)),
-            ClusterTraces::None => Err(ownership::unclaimed(&identity.cluster)),
+            ClusterTraces::None => Err(ownership::unclaimed_store_error(&identity.cluster)),
         },
         Some(owner) if owner == identity.cluster => Ok(()),
-        Some(owner) => Err(ownership::another(&owner)),
+        Some(owner) => Err(ownership::other_owner_error(&owner)),
     }
 }
 
@@ -204,12 +210,12 @@ async fn claim_for(
 /// only its catalogs say so.
 async fn require_free(objects: &dyn Objects) -> Result<(), StoreError> {
     if let Some(owner) = wait_for_owner(objects).await? {
-        return Err(ownership::another(&owner));
+        return Err(ownership::other_owner_error(&owner));
     }
 
     loop {
         match ownership::traces(objects).await {
-            Ok(ClusterTraces::Of(owner)) => return Err(ownership::abandoned(&owner)),
+            Ok(ClusterTraces::Of(owner)) => return Err(ownership::abandoned_store_error(&owner)),
             Ok(ClusterTraces::None | ClusterTraces::Unknown) => return Ok(()),
             Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store does not answer yet: {error}"),
             Err(error) => return Err(error),

@@ -10,7 +10,7 @@ use headwater_model::limits;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::Cursor;
 use headwater_store::layout::cursors;
-use headwater_store::objects::{StoreError, tidied, unless_immutable};
+use headwater_store::objects::{StoreError, log_failed_cleanup, unless_immutable};
 
 /// What the control state has in place of a cursor that is in the store.
 const IN_THE_STORE: &str = "in the store";
@@ -68,5 +68,5 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 /// Removes the stored cursor of a restore that is over.
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
     let removed = set.cursors().delete(&key(set, restore, "")).await;
-    tidied("the cursor of a restore", removed);
+    log_failed_cleanup("the cursor of a restore", removed);
 }

@@ -24,7 +24,7 @@ use headwater_protocol::admin::Destination;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::{LoadError, Loaded, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
-use headwater_store::objects::tidied;
+use headwater_store::objects::log_failed_cleanup;
 use tokio::time::Instant;
 
 use crate::cursors;
@@ -50,7 +50,7 @@ pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
     suspended: BTreeMap<u64, RetryAfter>,
     /// Whether the cursors of ended restores were removed since this actor started.
-    tidied: bool,
+    has_removed_old_cursors: bool,
     /// The stored rules that restores referred to at the last cleanup. A change starts the next one.
     named_rules: NamedRules,
 }
@@ -66,7 +66,7 @@ impl RestoreActor {
         RestoreActor {
             set,
             suspended: BTreeMap::new(),
-            tidied: false,
+            has_removed_old_cursors: false,
             named_rules: NamedRules::default(),
         }
     }
@@ -80,19 +80,19 @@ impl RestoreActor {
 
     /// Removes temporary data of restores that ended on another node or between two attempts.
     async fn tidy(&mut self, state: &State) {
-        if !self.tidied {
+        if !self.has_removed_old_cursors {
             let removed = cursors::remove_all_but(&self.set, |id| {
                 let goes_on = |restore: &Restore| self.is_ours(restore) || can_resume(restore);
                 state.restores.get(&id).is_some_and(goes_on)
             });
-            tidied("the cursors of ended restores", removed.await);
-            self.tidied = true;
+            log_failed_cleanup("the cursors of ended restores", removed.await);
+            self.has_removed_old_cursors = true;
         }
 
         let named_rules = NamedRules::of(state, &self.set.id);
         if named_rules != self.named_rules {
             let removed = named_rules.remove_unneeded(&self.set.ctx, &self.set.id).await;
-            tidied("the rules of ended restores", removed);
+            log_failed_cleanup("the rules of ended restores", removed);
             self.named_rules = named_rules;
         }
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json_record;
 use crate::layout::{self, CATALOG_FLOORS, CATALOGS};
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, tidied};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, log_failed_cleanup};
 
 /// How many catalogs are kept.
 pub const KEPT: usize = 8;
@@ -126,7 +126,7 @@ pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catal
         return Err(StoreError::refused(&name.key(), detail));
     }
 
-    tidied(
+    log_failed_cleanup(
         "old catalogs",
         remove(objects, names.get(KEPT..).unwrap_or_default()).await,
     );

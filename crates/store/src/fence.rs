@@ -15,7 +15,7 @@ use headwater_model::Epoch;
 
 use crate::json_record;
 use crate::layout::fences;
-use crate::objects::{Objects, StoreError, tidied};
+use crate::objects::{Objects, StoreError, log_failed_cleanup};
 
 const KIND: &str = "fence";
 
@@ -73,7 +73,7 @@ impl Fence {
             }
             Ok(())
         };
-        tidied("the fence of a former owner", removal.await);
+        log_failed_cleanup("the fence of a former owner", removal.await);
         Ok(Arc::new(self))
     }
 

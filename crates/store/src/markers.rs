@@ -12,7 +12,7 @@ use bytes::Bytes;
 use headwater_model::limits;
 
 use crate::layout::{self, KNOCK, MARKERS};
-use crate::objects::{Objects, StoreError, list_recent, tidied};
+use crate::objects::{Objects, StoreError, list_recent, log_failed_cleanup};
 
 /// How many markers are kept. A listing that races with a write and a deletion may miss both objects, and still finds another.
 const KEPT: usize = 3;
@@ -77,7 +77,7 @@ pub async fn write(objects: &dyn Objects, marker: &Marker, listed: &[Marker]) ->
     let (own, former): (Vec<_>, Vec<_>) = listed.iter().partition(|other| other.cluster == marker.cluster);
     let old = &own[..own.len().saturating_sub(KEPT - 1)];
     for other in old.iter().chain(&former).take(DELETED_AT_ONCE) {
-        tidied("an old marker", objects.delete(&other.key()).await);
+        log_failed_cleanup("an old marker", objects.delete(&other.key()).await);
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ pub async fn while_knocking<T, F: Future<Output = T>>(
     };
 
     let seen = watch(delay).await;
-    tidied("the knock", objects.delete(KNOCK).await);
+    log_failed_cleanup("the knock", objects.delete(KNOCK).await);
     seen
 }
 

@@ -298,7 +298,7 @@ pub(crate) async fn list_recent(
 
 /// Takes the outcome of a step that only removes what no longer counts. Its failure must not stop the work that it follows,
 /// since a key without the right to delete would then stop the backup.
-pub fn tidied<T>(what: &str, outcome: Result<T, StoreError>) {
+pub fn log_failed_cleanup<T>(what: &str, outcome: Result<T, StoreError>) {
     if let Err(error) = unless_immutable(outcome) {
         tracing::warn!(%error, "{what} cannot be removed from the store now");
     }

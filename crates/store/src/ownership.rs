@@ -53,7 +53,7 @@ pub async fn take_over(objects: &dyn Objects, cluster: &str) -> Result<(), Store
 async fn require_owner(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
     match owner(objects).await? {
         Some(owner) if owner == cluster => Ok(()),
-        owner => Err(another(owner.as_deref().unwrap_or_default())),
+        owner => Err(other_owner_error(owner.as_deref().unwrap_or_default())),
     }
 }
 
@@ -112,7 +112,7 @@ async fn restore_claim(objects: &dyn Objects, cluster: &str) -> Result<(), Store
 }
 
 /// The error for a store that holds backups but neither a claim nor a readable catalog.
-pub fn lost() -> StoreError {
+pub fn lost_claim_error() -> StoreError {
     StoreError::refused(
         CLAIM,
         "the store has backups, but the object that names their cluster is gone, and there is no catalog either: a lifecycle \
@@ -122,8 +122,8 @@ pub fn lost() -> StoreError {
     )
 }
 
-/// Like [`lost`], for a store of oplog or sync slices only, which never has a catalog.
-pub fn lost_separate_store() -> StoreError {
+/// Like [`lost_claim_error`], for a store of oplog or sync slices only, which never has a catalog.
+pub fn lost_separate_claim_error() -> StoreError {
     StoreError::refused(
         CLAIM,
         "the store has backups, but the object that names their cluster is gone: a lifecycle rule may have deleted old \
@@ -142,7 +142,7 @@ pub async fn renew_separate_claim(objects: &dyn Objects, cluster: &str) -> Resul
 }
 
 /// The error for a node that would start a new cluster in the store of a lost one.
-pub fn abandoned(cluster: &str) -> StoreError {
+pub fn abandoned_store_error(cluster: &str) -> StoreError {
     StoreError::refused(
         CLAIM,
         format!(
@@ -202,7 +202,7 @@ pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), Store
 }
 
 /// The error for a store that belongs to another cluster, or that is not in use.
-pub fn another(owner: &str) -> StoreError {
+pub fn other_owner_error(owner: &str) -> StoreError {
     if is_copy(owner) {
         let detail = "the store is a second copy: read it with --store, or make it a primary store with `headwater \
                       cluster recover --store URI --dir DIR`";
@@ -229,7 +229,7 @@ pub fn another(owner: &str) -> StoreError {
 }
 
 /// The error for a node that was given an empty store although its cluster has one already.
-pub fn unclaimed(cluster: &str) -> StoreError {
+pub fn unclaimed_store_error(cluster: &str) -> StoreError {
     StoreError::refused(
         CLAIM,
         format!(

@@ -132,7 +132,7 @@ impl HealthInputs<'_> {
         }
 
         let fault_ms = report.fault_since.map(|since| self.wall_clock_ms(since));
-        if let Some(problem) = report.fault.as_ref().and_then(|fault| of_stream(fault, fault_ms)) {
+        if let Some(problem) = report.fault.as_ref().and_then(|fault| stream_problem(fault, fault_ms)) {
             return Some(problem);
         }
         if let Some(heard) = report.source_heard.filter(|heard| self.silence(*heard) >= SILENT) {
@@ -205,7 +205,7 @@ pub fn no_agent(host: &str, since_ms: i64) -> Problem {
 }
 
 /// The condition for a fault that an agent reported. A lost oplog is none, since a new initial sync begins by itself.
-pub fn of_stream(fault: &StreamProblem, since_ms: Option<i64>) -> Option<Problem> {
+pub fn stream_problem(fault: &StreamProblem, since_ms: Option<i64>) -> Option<Problem> {
     let state = match fault {
         StreamProblem::OplogLost { .. } => return None,
         StreamProblem::Unreachable { .. } => BackupState::SourceUnreachable,

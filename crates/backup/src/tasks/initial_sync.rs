@@ -24,7 +24,7 @@ use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, lim
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::agent::FetchRequest;
-use headwater_store::objects::tidied;
+use headwater_store::objects::log_failed_cleanup;
 use tokio::time::Instant;
 
 use crate::replica_set::fetches::{FetchedDocuments, Fetches};
@@ -297,7 +297,7 @@ impl SyncActor {
                 "initial sync: complete"
             );
             // Never earlier: until the recovery image is published, the slices are the only copy.
-            tidied("the slices of the initial sync", sync.remove_all().await);
+            log_failed_cleanup("the slices of the initial sync", sync.remove_all().await);
             Ok::<(), WorkError>(())
         };
         self.set.ctx.host.spawn_watched(task).detach().await?

@@ -14,7 +14,7 @@ pub fn keep_private() {
 }
 
 /// Warns if other users can read or change a directory, such as one that an earlier release created.
-pub fn warn_of_open(directory: &Path) {
+pub fn warn_if_not_private(directory: &Path) {
     let Ok(found) = std::fs::metadata(directory) else {
         return;
     };

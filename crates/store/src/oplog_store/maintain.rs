@@ -19,7 +19,7 @@ use super::load::{Listing, Opened};
 use super::lost::unless_lost;
 use super::{MANIFEST, OplogSlice, OplogStore, keys, segment};
 use crate::json_record;
-use crate::objects::{Put, StoreError, put_unless_same, tidied};
+use crate::objects::{Put, StoreError, log_failed_cleanup, put_unless_same};
 
 /// How often maintenance without work lists a store that bills nothing, to notice a damaged manifest or a lost first slice.
 /// A listing visits up to 1280 slices, so one for each of 1000 idle replica sets costs about 2000 `stat` calls a second.
@@ -403,7 +403,7 @@ impl OplogStore {
                 .await?;
         }
 
-        tidied(
+        log_failed_cleanup(
             "oplog that is merged or trimmed",
             self.delete_unused(listing, &manifest).await,
         );

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json_record;
 use crate::layout::data_keys;
-use crate::objects::{Objects, Put, StoreError, tidied};
+use crate::objects::{Objects, Put, StoreError, log_failed_cleanup};
 
 const KIND: &str = "data-key";
 
@@ -58,7 +58,7 @@ pub async fn replace(
     wrapped: &WrappedKey,
 ) -> Result<(), StoreError> {
     store_wrapped(objects, deployment, wrapped).await?;
-    tidied(
+    log_failed_cleanup(
         "an earlier wrapping of a data key",
         remove_earlier(objects, deployment, wrapped).await,
     );
