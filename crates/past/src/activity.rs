@@ -16,14 +16,14 @@ use headwater_protocol::past::Operation;
 
 pub(crate) use self::content::Content;
 use self::content::Replaced;
-pub(crate) use self::mark::{Cause, Mark, Millis, Span, documents, millis};
+pub(crate) use self::mark::{Cause, Mark, Millis, Span, distinct_documents, millis};
 use crate::change_set::{Writer, hash};
 use crate::check_memory;
 use crate::dropped_databases::DroppedDatabase;
 use crate::kind::{Kind, OTHER_FIELDS, WHOLE, Written};
 use crate::replay::{Actions, Detail, Event};
 use crate::runs::{RunId, Runs};
-use crate::selector::is_of_users;
+use crate::selector::concerns_user_data;
 
 /// Changes further apart belong to different bursts. One statement on a busy server can stall for a few seconds.
 pub(crate) const PAUSE: Millis = 5000;
@@ -38,6 +38,7 @@ const INSERT_TIMES_KEPT: usize = 100_000;
 pub(crate) struct Series {
     pub kind: Kind,
     pub marks: Vec<Mark>,
+    /// The `_id` of the last change, with which the next one is compared.
     last_key: Vec<u8>,
 }
 
@@ -59,7 +60,7 @@ impl Series {
     }
 }
 
-/// The index of a series, and of a mark in it. It is valid only after [`Activity::settle`] has sorted the marks.
+/// The index of a series, and of a mark in it. It is valid only after [`Activity::sort_marks`] has sorted the marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MarkId {
     pub series: usize,
@@ -73,6 +74,7 @@ pub(crate) type MarkIds = BTreeSet<MarkId>;
 pub(crate) struct Definition {
     pub collection: CollectionUuid,
     pub renamed_to: Option<Namespace>,
+    /// The names of the indexes that it creates or drops.
     pub indexes: Vec<String>,
     /// Whether the server uses the collection only until a command such as `$out` ends.
     pub is_temporary: bool,
@@ -92,7 +94,7 @@ pub(crate) enum Finding {
 
 /// The history in which changes are listed and judged.
 pub(crate) struct Activity<'a> {
-    /// The history lies between these positions. Changes before it are from the day before.
+    /// The history lies between these positions. Any earlier marks are a sample of the previous day, which shows nightly jobs.
     pub begin: Ts,
     pub end: Ts,
     /// Rows and incidents lie after this position.
@@ -100,13 +102,13 @@ pub(crate) struct Activity<'a> {
     pub runs: &'a Runs,
     pub series: Vec<Series>,
     pub actions: Actions,
-    /// The number of each kind's series.
+    /// The index of each kind's series.
     series_by_kind: BTreeMap<Kind, usize>,
-    /// By the number of the series, and the position.
+    /// The details of each change of a definition, by the index of its series and its position.
     definitions: BTreeMap<(usize, Ts), Definition>,
     /// The documents that were read. No mark may be added after them.
     contents: BTreeMap<MarkId, Vec<Content>>,
-    /// No mark, burst or incident reaches across one of these: `since`, and the plan of each run.
+    /// The *cuts*: `since`, and the position at which each run was planned. No mark, burst or incident reaches across one.
     cuts: Vec<Ts>,
     /// The number of documents in each collection where the history begins.
     sizes: BTreeMap<Namespace, u64>,
@@ -120,7 +122,7 @@ pub(crate) struct Activity<'a> {
 
 impl<'a> Activity<'a> {
     /// For a history from `begin` to `end`, of which the part after `since` is searched.
-    pub fn new([begin, since, end]: [Ts; 3], runs: &'a Runs) -> Activity<'a> {
+    pub fn new(begin: Ts, since: Ts, end: Ts, runs: &'a Runs) -> Activity<'a> {
         let cuts: BTreeSet<Ts> = runs.all().map(|run| run.planned).chain([since]).collect();
         Activity {
             begin,
@@ -152,19 +154,19 @@ impl<'a> Activity<'a> {
         self.actions.extend(actions);
     }
 
-    /// Keeps a change, unless a migration made it. `cause` is what the catalog shows.
+    /// Records a change, unless a chunk migration made it. `cause` applies unless the event itself shows another one.
     pub fn add(&mut self, event: &Event, is_searched: bool, cause: Cause) -> Result<(), RequestError> {
         if event.is_migration {
             return Ok(());
         }
 
         let (kind, written) = Kind::with_values(event);
-        let number = self.series_of(kind);
-        let mut mark = self.mark_of(event, number, written);
+        let series_id = self.series_of(kind);
+        let mut mark = self.mark_of(event, series_id, written);
         mark.searched = is_searched.into();
         mark.cause = match self.runs.author(event) {
             Some(run) => Cause::Run(run.id),
-            None if !is_of_users(event) => Cause::NotBackedUp,
+            None if !concerns_user_data(event) => Cause::NotBackedUp,
             None if is_compaction(event) => Cause::Compaction,
             None => cause,
         };
@@ -174,14 +176,14 @@ impl<'a> Activity<'a> {
                 collection: event.collection,
                 renamed_to: event.renamed_to.clone(),
                 indexes: redefined.indexes.clone(),
-                is_temporary: event.is_of_temporary(),
+                is_temporary: event.changes_temporary_collection(),
                 sets_expiry: redefined.sets_expiry,
             };
-            self.definitions.insert((number, event.at), definition);
+            self.definitions.insert((series_id, event.at), definition);
             self.bytes += KIND_BYTES;
         }
 
-        let marks = &mut self.series[number].marks;
+        let marks = &mut self.series[series_id].marks;
         match marks.last_mut() {
             Some(last)
                 if event.operation.is_of_document()
@@ -198,10 +200,11 @@ impl<'a> Activity<'a> {
         self.limit_memory()
     }
 
-    /// The index of a kind's series, which is created if necessary. A collection with too many kinds gets one for all further updates.
+    /// The index of a kind's series, which is created if necessary. A collection with too many kinds gets one for all
+    /// further updates.
     fn series_of(&mut self, mut kind: Kind) -> usize {
-        if let Some(number) = self.series_by_kind.get(&kind) {
-            return *number;
+        if let Some(series_id) = self.series_by_kind.get(&kind) {
+            return *series_id;
         }
 
         let kind_counts = self.kind_counts.entry(kind.namespace.clone()).or_default();
@@ -221,12 +224,12 @@ impl<'a> Activity<'a> {
         })
     }
 
-    fn mark_of(&mut self, event: &Event, number: usize, written: Written) -> Mark {
+    fn mark_of(&mut self, event: &Event, series_id: usize, written: Written) -> Mark {
         let key = match &event.detail {
             Detail::Document(key, _) => key.as_bytes(),
             Detail::Definition(_) => &[],
         };
-        let last_key = &mut self.series[number].last_key;
+        let last_key = &mut self.series[series_id].last_key;
         let order = key.cmp(last_key);
         key.clone_into(last_key);
 
@@ -237,7 +240,7 @@ impl<'a> Activity<'a> {
             }
             self.insert_times[0].insert(document, event.at.seconds());
         }
-        let born = self
+        let inserted_second = self
             .insert_times
             .iter()
             .find_map(|insert_times| insert_times.get(&document));
@@ -251,16 +254,16 @@ impl<'a> Activity<'a> {
             count: 1,
             cause: Cause::Client,
             writer: Writer::of(event.origin),
-            number: event.origin.map(|origin| origin.number),
+            txn_number: event.origin.map(|origin| origin.number),
             is_transaction: event.origin.is_some_and(|origin| origin.is_transaction),
             value: written.without_dates,
             dates: written.values ^ written.without_dates,
             traits: written.traits,
             replaced: 0,
             key: document as u32,
-            moves: order.is_ne().into(),
-            ascents: order.is_gt().into(),
-            born: born.copied().unwrap_or_default(),
+            id_changes: order.is_ne().into(),
+            id_ascents: order.is_gt().into(),
+            inserted_second: inserted_second.copied().unwrap_or_default(),
             only_adds: event.operation == Operation::Insert || written.only_adds(),
             searched: 0,
             expired: 0,
@@ -274,7 +277,7 @@ impl<'a> Activity<'a> {
             return Ok(());
         }
 
-        self.settle();
+        self.sort_marks();
         let room = limits::PAST_MEMORY_MAX_BYTES / 4;
         while self.bytes + room > limits::PAST_MEMORY_MAX_BYTES {
             let of_documents = self
@@ -296,7 +299,7 @@ impl<'a> Activity<'a> {
     }
 
     /// Puts the marks in order, which all readers need. Shards are counted one after the other, and their clocks differ.
-    pub fn settle(&mut self) {
+    pub fn sort_marks(&mut self) {
         for series in &mut self.series {
             series.marks.sort_by_key(|mark| mark.first);
 
@@ -310,26 +313,27 @@ impl<'a> Activity<'a> {
     }
 
     /// Records what the document of a change has shown.
-    pub fn amend(&mut self, kind: &Kind, at: Ts, finding: Finding) {
-        let other = || Kind {
+    pub fn add_finding(&mut self, kind: &Kind, at: Ts, finding: Finding) {
+        let overflow_kind = || Kind {
             fields: OTHER_FIELDS.to_owned(),
             ..kind.clone()
         };
-        let Some(number) = self
+        let Some(series_id) = self
             .series_by_kind
             .get(kind)
-            .or_else(|| self.series_by_kind.get(&other()))
+            .or_else(|| self.series_by_kind.get(&overflow_kind()))
         else {
             return;
         };
 
-        let marks = &mut self.series[*number].marks;
+        let marks = &mut self.series[*series_id].marks;
         let begun = marks.partition_point(|mark| mark.first <= at);
         let has_room = |mark: &Mark| match finding {
             Finding::Searched => mark.searched < mark.count,
             Finding::Expired | Finding::Hastened => mark.expired + mark.hastened < mark.count,
         };
-        // The marks of shards can overlap, so an earlier finding may have been counted in the wrong one. Any that has room will do.
+        // The marks of shards can overlap, so an earlier finding may have been counted in the wrong one. Any that has
+        // room will do.
         let Some(mark) = marks[..begun]
             .iter_mut()
             .rfind(|mark| mark.last >= at && has_room(mark))
@@ -358,7 +362,7 @@ impl<'a> Activity<'a> {
             ..Span::default()
         };
         let has_room = |mark_id: &MarkId| self.contents(*mark_id).len() < self.mark(*mark_id).count as usize;
-        let mark_ids = self.of_clients(series, self.series[series].between(&instant));
+        let mark_ids = self.client_mark_ids(series, self.series[series].between(&instant));
         let Some(mark_id) = mark_ids.into_iter().find(has_room) else {
             return;
         };
@@ -404,25 +408,26 @@ impl<'a> Activity<'a> {
     }
 
     /// Selects the marks that clients made, from the given indexes into a series.
-    pub fn of_clients(&self, series: usize, marks: impl IntoIterator<Item = usize>) -> Vec<MarkId> {
+    pub fn client_mark_ids(&self, series: usize, marks: impl IntoIterator<Item = usize>) -> Vec<MarkId> {
         let mark_ids = marks.into_iter().map(|mark| MarkId { series, mark });
         mark_ids
             .filter(|mark_id| self.mark(*mark_id).cause == Cause::Client)
             .collect()
     }
 
-    /// Whether neither the begin of the search nor a run lies between two positions.
-    pub fn is_uncut(&self, one: Ts, other: Ts) -> bool {
-        is_uncut(&self.cuts, one, other)
+    /// Whether neither the start of the search nor the plan of a run lies between two positions.
+    pub fn is_uncut(&self, at: Ts, other: Ts) -> bool {
+        is_uncut(&self.cuts, at, other)
     }
 
     /// The runs that took back changes of that kind and time.
     pub fn reverted_by(&self, mark_id: MarkId) -> Vec<RunId> {
         let mark = self.mark(mark_id);
-        self.runs.that_reverted(self.kind(mark_id), mark.first, mark.last)
+        self.runs.reverting_runs(self.kind(mark_id), mark.first, mark.last)
     }
 
-    /// The `dropDatabase` that made a change. The primary shard counts, since its operation begins before any shard drops anything.
+    /// The `dropDatabase` that made a change. The primary shard counts, since its operation begins before any shard
+    /// drops anything.
     pub fn dropped_database(&self, mark_id: MarkId) -> Option<&DroppedDatabase> {
         let kind = self.kind(mark_id);
         if kind.operation != Operation::Drop {
@@ -481,7 +486,7 @@ impl<'a> Activity<'a> {
     }
 }
 
-/// Whether a change is the upkeep of an encrypted collection. Only its writes and its drop also change its state collections.
+/// Whether a change is the upkeep of an encrypted collection. Users cause only inserts into its state collections, and drops.
 fn is_compaction(event: &Event) -> bool {
     let Some((_, Role::State(state))) = event.namespace.owner() else {
         return false;
@@ -494,16 +499,16 @@ fn is_compaction(event: &Event) -> bool {
     }
 }
 
-fn is_uncut(cuts: &[Ts], one: Ts, other: Ts) -> bool {
-    cuts.partition_point(|cut| *cut < one) == cuts.partition_point(|cut| *cut < other)
+fn is_uncut(cuts: &[Ts], at: Ts, other: Ts) -> bool {
+    cuts.partition_point(|cut| *cut < at) == cuts.partition_point(|cut| *cut < other)
 }
 
 fn can_merge(mark: &Mark, next: &Mark, cuts: &[Ts]) -> bool {
     mark.cause == next.cause && is_uncut(cuts, mark.first, next.last)
 }
 
-/// Merges a quarter of the marks into their neighbours, and returns how many are gone. The closest go first, so the ends of bursts stay
-/// sharp. The newest stay apart, since most searches are for them.
+/// Merges a quarter of the marks into their neighbours, and returns how many are gone. The closest go first, so the ends of
+/// bursts stay sharp. The newest quarter is not merged, since most searches are for recent changes.
 fn coarsen(marks: &mut Vec<Mark>, cuts: &[Ts]) -> usize {
     let before = marks.len();
     let newest = marks.split_off(before - before / 4);

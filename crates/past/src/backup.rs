@@ -50,7 +50,7 @@ pub trait Backup: Sync {
 }
 
 /// Every stretch of a window, with the number of its replica set.
-pub(crate) fn numbered(window: &Window) -> Vec<(usize, &Stretch)> {
+pub(crate) fn all_stretches(window: &Window) -> Vec<(usize, &Stretch)> {
     let members = window.iter().enumerate();
     members
         .flat_map(|(member, stretches)| stretches.iter().map(move |stretch| (member, stretch)))

@@ -1,7 +1,8 @@
 //! Encodes a selection of changes as the id that `headwater changes` prints for a row or an incident. Pure.
 //!
-//! It has the time of the changes and a few rules. A rule has hashes in place of names, so it is short. It selects the same changes
-//! on any daemon, whatever has been written since. Users keep ids in tickets, so the format must stay readable.
+//! An id has the time of the changes and a few *rules*, such as "the updates of `tier` in `shop.members` without a session". A
+//! rule has hashes in place of names, so it is short. It selects the same changes on any daemon, whatever has been written since.
+//! Users keep ids in tickets, so later releases must still read this format:
 //!
 //! | bytes | content |
 //! |---|---|
@@ -28,7 +29,7 @@ use headwater_protocol::past::Operation;
 
 use crate::kind::{Kind, roots};
 use crate::replay::{Event, Origin};
-use crate::selector::{is_of_users, session_text};
+use crate::selector::{concerns_user_data, session_text};
 
 const EXCEPTION: u8 = 0xe0;
 const WHOLE_TRANSACTIONS: u8 = 0xe1;
@@ -69,8 +70,11 @@ const LEVELS: [Level; 7] = [
 /// The sessions of some changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Writer {
+    /// They have no session.
     Without,
+    /// They have sessions, which may differ.
     Any,
+    /// They all have the session with this UUID.
     One([u8; 16]),
 }
 
@@ -233,7 +237,7 @@ impl ChangeSet {
     pub(crate) fn parse(text: &str, option: &str) -> Result<ChangeSet, RequestError> {
         let digit = |byte: u8| DIGITS.iter().position(|digit| *digit == byte.to_ascii_lowercase());
         let digits: Option<Vec<u8>> = text.trim().bytes().map(|byte| Some(digit(byte)? as u8)).collect();
-        let set = digits.and_then(|digits| ChangeSet::decode(&regrouped(&digits, 5, 8)[..digits.len() * 5 / 8]));
+        let set = digits.and_then(|digits| ChangeSet::decode(&regroup_bits(&digits, 5, 8)[..digits.len() * 5 / 8]));
 
         match set {
             None => Err(RequestError::invalid(format!(
@@ -255,11 +259,11 @@ impl ChangeSet {
 
     /// The rules that fit a change, whatever its time.
     fn rules_for(&self, event: &Event) -> Vec<&Rule> {
-        if !is_of_users(event) || !self.may_concern(&event.namespace) {
+        if !concerns_user_data(event) || !self.may_concern(&event.namespace) {
             return Vec::new();
         }
 
-        // The ids of 0.4.0 have the paths as they are, and dates among the values.
+        // Both forms are tried, since the ids of 0.4.0 hash the literal paths, and include dates among the values.
         let (literal, written) = Kind::literal(event);
         let mut forms = vec![
             (literal.clone().generalized(), written.without_dates),
@@ -467,7 +471,7 @@ fn take_varint(bytes: &mut &[u8]) -> Option<u32> {
 }
 
 /// Regroups digits of `from` bits into digits of `to` bits. The last one is filled with zeros.
-fn regrouped(digits: &[u8], from: usize, to: usize) -> Vec<u8> {
+fn regroup_bits(digits: &[u8], from: usize, to: usize) -> Vec<u8> {
     let bits = digits
         .iter()
         .flat_map(|digit| (0..from).rev().map(move |n| digit >> n & 1));
@@ -477,7 +481,7 @@ fn regrouped(digits: &[u8], from: usize, to: usize) -> Vec<u8> {
 
 impl fmt::Display for ChangeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digits = regrouped(&self.encode(), 8, 5).into_iter();
+        let digits = regroup_bits(&self.encode(), 8, 5).into_iter();
         f.write_str(&String::from_iter(
             digits.map(|digit| char::from(DIGITS[usize::from(digit)])),
         ))

@@ -56,6 +56,7 @@ impl Part {
         self.data.head().collection(self.uuid)
     }
 
+    /// Whether a document lies in a chunk of this shard. If not, it is an orphan, which routers do not show.
     fn owns(&self, document: &[u8]) -> Result<bool, RequestError> {
         let Some(table) = &self.table else { return Ok(true) };
         Ok(table.owner(document).map_err(RequestError::internal)? == Some(&self.shard))
@@ -288,9 +289,11 @@ pub(super) struct InOrder<'a> {
     scans: Vec<(&'a Part, Scan)>,
     /// The next document of each scan.
     next: BTreeMap<ScanPosition, Bytes>,
+    /// Documents up to this position are skipped.
     after: Option<ScanPosition>,
     /// The scans whose next document is not read yet.
     to_advance: Vec<usize>,
+    /// The last key of the range, if it has an end.
     last: Option<DocumentKey>,
 }
 
@@ -298,10 +301,10 @@ impl InOrder<'_> {
     pub async fn next(&mut self) -> Result<Option<(ScanPosition, Bytes)>, RequestError> {
         // A block has many documents, and a filter can take long for each.
         tokio::task::coop::consume_budget().await;
-        while let Some(number) = self.to_advance.pop() {
-            let (part, scan) = &mut self.scans[number];
+        while let Some(shard) = self.to_advance.pop() {
+            let (part, scan) = &mut self.scans[shard];
             while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
-                let position = (key, number);
+                let position = (key, shard);
                 if self.after.as_ref() < Some(&position) && part.owns(&document)? {
                     self.next.insert(position, document);
                     break;
@@ -309,10 +312,10 @@ impl InOrder<'_> {
             }
         }
 
-        let Some(((key, number), document)) = self.next.pop_first() else {
+        let Some(((key, shard), document)) = self.next.pop_first() else {
             return Ok(None);
         };
-        self.to_advance.push(number);
-        Ok(Some(((key, number), document)))
+        self.to_advance.push(shard);
+        Ok(Some(((key, shard), document)))
     }
 }

@@ -59,6 +59,7 @@ pub struct Differences<'a> {
     prefetch: Prefetch,
     before: ByKey<'a>,
     after: ByKey<'a>,
+    /// The remaining differences of the current key.
     found: Vec<Difference>,
     /// Keys up to this one are left out.
     resume_after: Option<DocumentKey>,
@@ -144,22 +145,32 @@ impl<'a> Differences<'a> {
     }
 }
 
-/// How far a comparison has come: its collection, the last key that was sent, and the counts up to there.
+/// Where a comparison continues after an error; empty before its first attempt.
 #[derive(Default)]
-pub struct Progress(pub(super) Option<(Namespace, Option<DocumentKey>, CollectionDiff)>);
+pub struct Progress(pub(super) Option<Checkpoint>);
+
+/// How far the comparison of one collection has come.
+pub(super) struct Checkpoint {
+    pub name: Namespace,
+    /// The last key that was reported.
+    pub last_key: Option<DocumentKey>,
+    /// The counts up to that key.
+    pub summary: CollectionDiff,
+}
 
 /// Sends a line for each collection that differs, after its documents if `show` is set. After an error of the stores it can be
 /// called again with other datasets of the same instants.
 pub async fn run(
     names: &Namespaces,
-    [from, to]: [&Dataset; 2],
+    from: &Dataset,
+    to: &Dataset,
     show: bool,
     progress: &mut Progress,
     out: &Lines,
 ) -> Result<(), RequestError> {
-    let (mut chosen, lacking) = chosen(names, from.names().chain(to.names()), &[from, to])?;
-    if let Some((reached, ..)) = &progress.0 {
-        chosen.retain(|name| *name >= reached);
+    let (mut chosen, omission_remark) = choose_collections(names, from.names().chain(to.names()), &[from, to])?;
+    if let Some(checkpoint) = &progress.0 {
+        chosen.retain(|name| **name >= checkpoint.name);
     } else {
         out.send(PastLine::From(from.at.into())).await?;
         out.send(PastLine::To(to.at.into())).await?;
@@ -169,18 +180,18 @@ pub async fn run(
             .iter()
             .chain(&from.remarks)
             .chain(&to.remarks)
-            .chain(&lacking);
+            .chain(&omission_remark);
         for warning in warnings {
             out.warn(warning.clone()).await?;
         }
     }
 
     for name in chosen {
-        let mut report = Report::new(name, from, to.definition(name).map(defined), show, out);
+        let mut report = Report::new(name, from, to.definition(name).map(comparable_definition), show, out);
         let mut last = None;
-        if let Some((_, key, summary)) = progress.0.take() {
-            last = key;
-            report.summary = summary;
+        if let Some(checkpoint) = progress.0.take() {
+            last = checkpoint.last_key;
+            report.summary = checkpoint.summary;
         }
 
         let comparison = async {
@@ -195,7 +206,11 @@ pub async fn run(
             Ok(())
         };
         if let Err(error) = comparison.await {
-            progress.0 = Some((name.clone(), last, report.summary));
+            progress.0 = Some(Checkpoint {
+                name: name.clone(),
+                last_key: last,
+                summary: report.summary,
+            });
             return Err(error);
         }
         report.finish().await?;
@@ -206,7 +221,7 @@ pub async fn run(
 /// The collections that are compared, of those that either side has.
 ///
 /// Those whose documents a side lacks are named in a remark instead.
-pub(super) fn chosen<'a>(
+pub(super) fn choose_collections<'a>(
     names: &Namespaces,
     all: impl Iterator<Item = &'a Namespace>,
     sides: &[&Dataset],
@@ -241,10 +256,10 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub fn new(name: &Namespace, from: &Dataset, to: Option<Defined>, show: bool, out: &'a Lines) -> Self {
+    pub fn new(name: &Namespace, from: &Dataset, to: Option<ComparableDefinition>, show: bool, out: &'a Lines) -> Self {
         let summary = CollectionDiff {
             namespace: name.to_string(),
-            definition: redefined(from.definition(name).map(defined), to),
+            definition: differing_aspects(from.definition(name).map(comparable_definition), to),
             ..CollectionDiff::default()
         };
         Report { summary, show, out }
@@ -278,15 +293,15 @@ impl<'a> Report<'a> {
 }
 
 /// The UUID of a collection, with its options and indexes.
-pub(super) type Defined = (CollectionUuid, Canonical);
+pub(super) type ComparableDefinition = (CollectionUuid, Canonical);
 
-pub(super) fn defined(collection: &Collection) -> Defined {
+pub(super) fn comparable_definition(collection: &Collection) -> ComparableDefinition {
     let indexes = collection.indexes().iter().map(AsRef::as_ref);
     (collection.uuid(), Canonical::of(collection.options(), indexes))
 }
 
-/// What differs beside the documents.
-pub(super) fn redefined(old: Option<Defined>, new: Option<Defined>) -> Vec<String> {
+/// Names the aspects in which two definitions differ, such as "replaced".
+pub(super) fn differing_aspects(old: Option<ComparableDefinition>, new: Option<ComparableDefinition>) -> Vec<String> {
     let (old, new) = match (old, new) {
         (Some(old), Some(new)) => (old, new),
         (None, _) => return vec!["created".to_owned()],

@@ -81,7 +81,11 @@ pub(crate) struct Case {
 impl Case {
     /// Whether reading documents can refine the incident: its time has replacements, or changes that it does not select.
     fn needs_documents(&self, activity: &Activity<'_>) -> bool {
-        if !self.selected.iter().any(|mark_id| activity.kind(*mark_id).is_of_data()) {
+        if !self
+            .selected
+            .iter()
+            .any(|mark_id| activity.kind(*mark_id).changes_documents())
+        {
             return false;
         }
 
@@ -90,9 +94,9 @@ impl Case {
             .series
             .iter()
             .enumerate()
-            .filter(|(_, series)| series.kind.is_of_data());
+            .filter(|(_, series)| series.kind.changes_documents());
         data_series.any(|(series_id, series)| {
-            let mark_ids = activity.of_clients(series_id, series.during(&window));
+            let mark_ids = activity.client_mark_ids(series_id, series.during(&window));
             mark_ids
                 .iter()
                 .any(|mark_id| series.kind.fields == WHOLE || !self.selected.contains(mark_id))
@@ -231,7 +235,7 @@ impl Precedents<'_> {
     fn all_bursts(&self) -> Vec<Vec<Burst>> {
         let all = self.activity.series.iter().enumerate();
         all.map(|(series_id, series)| {
-            if series.kind.is_of_data() {
+            if series.kind.changes_documents() {
                 self.bursts(series_id)
             } else {
                 Vec::new()
@@ -247,7 +251,7 @@ impl Precedents<'_> {
             Operation::Modify => 1,
             Operation::Drop if self.drops_new_collection(suspect) => 1,
             Operation::Drop => DEFINITION_WEIGHT + self.activity.size(&suspect.kind.namespace, suspect.span.first),
-            _ if suspect.kind.is_of_data() => suspect.span.count,
+            _ if suspect.kind.changes_documents() => suspect.span.count,
             _ => DEFINITION_WEIGHT,
         }
     }
@@ -348,7 +352,8 @@ impl Precedents<'_> {
         runs.into_iter().collect()
     }
 
-    /// Whether nothing remains to undo: one run left only what the user excluded, or runs took back all selected and left changes.
+    /// Whether nothing remains to undo: one run left only what the user excluded, or runs took back all selected and
+    /// left changes.
     fn is_undone(&self, group: &Group<'_>, runs: &[RunId]) -> bool {
         let activity = self.activity;
         let span = activity.span(&group.selected);
@@ -358,7 +363,7 @@ impl Precedents<'_> {
 
         let all = MarkIds::from_iter(group.left.iter().flatten().chain(&group.selected).copied());
         all.iter().all(|mark_id| !activity.reverted_by(*mark_id).is_empty())
-            && activity.runs.completed(&self.runs_of(&all)) >= activity.span(&all).count
+            && activity.runs.reverted_count(&self.runs_of(&all)) >= activity.span(&all).count
     }
 
     /// Explains to the user why the weightiest suspect of a group stands out.

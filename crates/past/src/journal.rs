@@ -25,10 +25,11 @@ const OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operat
 const UUID_BYTES: usize = 16;
 const TIME_BYTES: usize = 8;
 
-/// Collections that a journal keeps under any name. Only a replay shows which they are, so it is repeated if it has found more.
+/// The collections whose changes a journal keeps even under a name that is not selected, as after a rename. Only a replay shows
+/// which they are, so callers repeat the replay until it finds no more.
 pub type Followed = BTreeMap<CollectionUuid, Continuation>;
 
-/// Where the changes of a collection go.
+/// Under which collection a journal files the changes of another. One that is created after a drop continues the dropped one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Continuation {
     /// The collection whose history they continue, usually their own; `None` if they are ignored.
@@ -215,7 +216,7 @@ pub struct Histories {
 impl Histories {
     /// The collections whose documents are needed, by all names that they had.
     pub fn names(&self) -> Result<Namespaces, RequestError> {
-        named(self.trails.values().flat_map(|trail| &trail.names))
+        patterns_for(self.trails.values().flat_map(|trail| &trail.names))
     }
 
     pub(super) fn read(&self) -> Reader<'_> {
@@ -228,7 +229,7 @@ impl Histories {
 }
 
 /// Patterns that match these names. A `*` in a name acts as a wildcard, which harmlessly matches more.
-pub(super) fn named<'a>(names: impl Iterator<Item = &'a Namespace>) -> Result<Namespaces, RequestError> {
+pub(super) fn patterns_for<'a>(names: impl Iterator<Item = &'a Namespace>) -> Result<Namespaces, RequestError> {
     match &Vec::from_iter(names.map(Namespace::to_string).collect::<BTreeSet<_>>())[..] {
         [] => Ok(Namespaces::Nothing),
         names => Namespaces::parse(names).map_err(RequestError::internal),

@@ -24,23 +24,23 @@ pub(super) fn relaxed(document: &[u8]) -> Result<String, RequestError> {
 /// A document in the canonical or the relaxed form.
 pub(super) fn text(document: &[u8], canonical: bool) -> Result<String, RequestError> {
     let mut out = String::with_capacity(document.len());
-    value(&mut out, whole(document), canonical).map_err(RequestError::internal)?;
+    write_value(&mut out, whole(document), canonical).map_err(RequestError::internal)?;
     Ok(out)
 }
 
 /// One value in the relaxed form, for a report; of a damaged one, the part that can be read.
 pub(super) fn of_value(element: Element<'_>) -> String {
     let mut out = String::new();
-    _ = value(&mut out, element, false);
+    _ = write_value(&mut out, element, false);
     out
 }
 
 /// Like [`of_value`], but shortened.
 pub(super) fn brief(element: Element<'_>) -> String {
-    shortened(of_value(element))
+    shorten(of_value(element))
 }
 
-fn shortened(text: String) -> String {
+fn shorten(text: String) -> String {
     match text.char_indices().nth(BRIEF_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
@@ -56,13 +56,13 @@ fn brief_in_contrast(own: Element<'_>, other: Option<&Element<'_>>) -> String {
     let is_canonical = of_value(own) == of_value(*other);
     let [own, other] = [own, *other].map(|element| {
         let mut out = String::new();
-        _ = value(&mut out, element, is_canonical);
+        _ = write_value(&mut out, element, is_canonical);
         out
     });
 
     match own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count() {
-        same if same < BRIEF_CHARACTERS => shortened(own),
-        same => shortened(format!(
+        same if same < BRIEF_CHARACTERS => shorten(own),
+        same => shorten(format!(
             "…{}",
             String::from_iter(own.chars().skip(same - BRIEF_CHARACTERS / 4))
         )),
@@ -108,7 +108,7 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
     }
 }
 
-fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), raw::BsonError> {
+fn write_value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), raw::BsonError> {
     match element.kind {
         kind::DOCUMENT | kind::ARRAY => {
             let is_array = element.kind == kind::ARRAY;
@@ -122,7 +122,7 @@ fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), 
                     json::text(out, &String::from_utf8_lossy(inner.name));
                     out.push(':');
                 }
-                value(out, inner, canonical)?;
+                write_value(out, inner, canonical)?;
             }
             out.push(if is_array { ']' } else { '}' });
         }

@@ -16,7 +16,7 @@ use crate::selector::holds_accounts_or_views;
 
 /// The path of an update that is logged as a whole document.
 pub(crate) const WHOLE: &str = "*";
-/// The paths of the updates in a collection that has too many sets of them. No path is empty.
+/// Stands for the paths of all further updates once a collection has too many kinds. No real list of paths looks like this.
 pub(crate) const OTHER_FIELDS: &str = ",";
 /// Stands for a name that is data, such as a date or an id. Otherwise each such update would be the first of its kind.
 const ANY_NAME: &str = "#";
@@ -35,8 +35,8 @@ pub(crate) struct Kind {
     pub fields: String,
 }
 
-/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. Traits show what changes
-/// have in common even if a framework adds a different version or tag to each.
+/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. Traits show what
+/// changes have in common even if a framework adds a different version or tag to each.
 pub(crate) type Traits = [u8; 16];
 
 /// What a change wrote. All but `traits` needs an update that is logged as a difference.
@@ -80,7 +80,7 @@ impl Kind {
     /// The kind with the paths as they are, also where names are data.
     pub fn literal(event: &Event) -> (Kind, Written) {
         let (fields, written) = match &event.detail {
-            Detail::Document(_, record) => written(event.operation, record),
+            Detail::Document(_, record) => read_record(event.operation, record),
             Detail::Definition(_) => Default::default(),
         };
         let kind = Kind {
@@ -125,7 +125,7 @@ impl Kind {
     }
 
     /// Whether it changes documents, and not a collection, a view or an account.
-    pub fn is_of_data(&self) -> bool {
+    pub fn changes_documents(&self) -> bool {
         self.operation.is_of_document() && !holds_accounts_or_views(&self.namespace)
     }
 
@@ -135,8 +135,8 @@ impl Kind {
     }
 }
 
-/// Whether one statement can have written both lists of paths. The oplog leaves out fields that had their new value already, and has
-/// the whole document where that is shorter.
+/// Whether one statement can have written both lists of paths. The oplog leaves out fields that had their new value already, and
+/// has the whole document where that is shorter.
 pub(crate) fn are_related(paths: &str, other: &str) -> bool {
     let is_unknown = |fields: &str| ["", WHOLE, OTHER_FIELDS].contains(&fields);
     is_unknown(paths) || is_unknown(other) || roots(paths).any(|root| roots(other).any(|theirs| root == theirs))
@@ -155,11 +155,11 @@ pub(crate) fn canonical(list: &str) -> String {
 
 /// The paths that an update names, as `--fields` takes them; empty for other operations. A path ends at an array.
 pub(crate) fn fields_of(operation: Operation, record: &Record) -> String {
-    written(operation, record).0
+    read_record(operation, record).0
 }
 
 /// The paths of [`fields_of`], and what is known of their values.
-fn written(operation: Operation, record: &Record) -> (String, Written) {
+fn read_record(operation: Operation, record: &Record) -> (String, Written) {
     let mut written = Written::default();
     if let Record::Document { doc, .. } = record {
         let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Traits>());
@@ -205,6 +205,7 @@ fn written(operation: Operation, record: &Record) -> (String, Written) {
 /// begins with `a` if that is an array.
 fn read_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Written) -> [u64; 2] {
     let path = |name: &[u8]| [prefix, &String::from_utf8_lossy(name)].concat();
+    // XOR makes the hashes independent of the order of the fields.
     let mut hashes = [0; 2];
     let mut add = |[all, without_dates]: [u64; 2]| hashes = [hashes[0] ^ all, hashes[1] ^ without_dates];
 

@@ -31,7 +31,7 @@ impl Resumable for Listing {
         (!self.sizes).then(BTreeSet::new)
     }
 
-    /// It sends nothing before it has read everything, so it can begin again.
+    /// Sends nothing before it has read everything, so that a second attempt can start from the beginning.
     async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         let mut all = Vec::new();
         let mut add = |definition: &[u8]| {
@@ -40,7 +40,8 @@ impl Resumable for Listing {
         };
 
         for name in dataset.names() {
-            // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.
+            // The backup lacks the documents of a partial collection. Unless it was excluded on purpose, it is listed like any
+            // other, so that a dump of everything fails on it.
             let is_whole = dataset.require_complete(name).is_ok();
             let mut members = dataset.members.iter();
             if !is_whole && members.any(|member| name.is_optional() || !member.head().filter().includes(name)) {

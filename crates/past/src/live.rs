@@ -15,7 +15,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::{LoadError, Server, Target};
 
-use super::diff::Defined;
+use super::diff::ComparableDefinition;
 use super::meter::Meter;
 
 /// A replica set, or a sharded cluster behind its router. Commands are not retried, since the request can be repeated.
@@ -27,19 +27,19 @@ pub struct LiveDatabase {
 }
 
 /// A collection of the live database.
-pub(super) struct Listed {
+pub(super) struct LiveCollection {
     pub uuid: CollectionUuid,
     data: DataCollection,
     options: RawDocumentBuf,
 }
 
-impl Listed {
+impl LiveCollection {
     /// `None` for a view, which has no UUID.
-    pub fn read(db: &str, listed: &Document) -> Option<Listed> {
+    pub fn read(db: &str, listed: &Document) -> Option<LiveCollection> {
         let Bson::Binary(uuid) = listed.get_document("info").ok()?.get("uuid")? else {
             return None;
         };
-        Some(Listed {
+        Some(LiveCollection {
             uuid: CollectionUuid(uuid.bytes[..].try_into().ok()?),
             data: DataCollection {
                 // A time series with a UUID has no view, and keeps its buckets under its own name.
@@ -87,7 +87,7 @@ impl LiveDatabase {
 
     /// Asks who answers.
     pub async fn server(&self) -> Result<Server, RequestError> {
-        self.target.server().await.map_err(|error| self.explained(error))
+        self.target.server().await.map_err(|error| self.with_advice(error))
     }
 
     pub(super) async fn hello(&self) -> Result<Document, RequestError> {
@@ -102,7 +102,7 @@ impl LiveDatabase {
             .await?;
         Ok(listed
             .iter()
-            .find_map(|collection| Listed::read(db, collection))
+            .find_map(|collection| LiveCollection::read(db, collection))
             .map(|collection| collection.uuid))
     }
 
@@ -128,7 +128,10 @@ impl LiveDatabase {
     }
 
     /// The collections of users that have these names.
-    pub(super) async fn collections(&self, names: &Namespaces) -> Result<BTreeMap<Namespace, Listed>, RequestError> {
+    pub(super) async fn collections(
+        &self,
+        names: &Namespaces,
+    ) -> Result<BTreeMap<Namespace, LiveCollection>, RequestError> {
         // Without the last field, a database that the user may not read would look like a dropped one.
         let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
         let reply = self.target.try_run("admin", &command).await;
@@ -145,7 +148,9 @@ impl LiveDatabase {
             };
 
             let listed = self.list(db, doc! { "listCollections": 1 }).await?;
-            let collections = listed.iter().filter_map(|collection| Listed::read(db, collection));
+            let collections = listed
+                .iter()
+                .filter_map(|collection| LiveCollection::read(db, collection));
             let chosen = collections
                 .filter(|collection| is_users(&collection.data.name) && names.contains(&collection.data.name));
             found.extend(chosen.map(|collection| (collection.data.name.clone(), collection)));
@@ -153,8 +158,11 @@ impl LiveDatabase {
         Ok(found)
     }
 
-    pub(super) async fn defined(&self, collection: &Listed) -> Result<Defined, RequestError> {
-        let Listed { uuid, data, options } = collection;
+    pub(super) async fn comparable_definition(
+        &self,
+        collection: &LiveCollection,
+    ) -> Result<ComparableDefinition, RequestError> {
+        let LiveCollection { uuid, data, options } = collection;
         let indexes = self
             .list(&data.name.db, data.reading(doc! { "listIndexes": &data.name.coll }))
             .await?;
@@ -169,7 +177,7 @@ impl LiveDatabase {
     /// The documents in the order of their keys. The server has to sort them if the collection has a collation.
     pub(super) async fn documents<'a>(
         &'a self,
-        collection: &'a Listed,
+        collection: &'a LiveCollection,
         meter: &'a Meter,
     ) -> Result<BoxStream<'a, Result<Bytes, RequestError>>, RequestError> {
         let name = &collection.data.name;
@@ -199,11 +207,11 @@ impl LiveDatabase {
     }
 
     pub(super) fn error(&self, what: &str, error: &mongodb::error::Error) -> RequestError {
-        self.explained(self.target.error(what, error))
+        self.with_advice(self.target.error(what, error))
     }
 
     /// Turns an error of the connection into one with advice for undo, rewind and diff.
-    pub(super) fn explained(&self, error: LoadError) -> RequestError {
+    pub(super) fn with_advice(&self, error: LoadError) -> RequestError {
         match error {
             LoadError::Unreachable { target, detail } => {
                 let message =

@@ -32,7 +32,7 @@ struct Compiled {
 }
 
 /// Parses one text of a request; an error names it.
-pub(super) fn parsed<T>(
+pub(super) fn parse_option<T>(
     what: &str,
     text: &str,
     parse: impl FnOnce(&RawDocumentBuf) -> Result<T, QueryError>,
@@ -61,7 +61,7 @@ impl Query {
         let default = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
         let request = &self.request;
         let collation = match (&request.collation, default) {
-            (Some(text), _) => parsed("collation", text, |spec| Collation::parse(spec))?,
+            (Some(text), _) => parse_option("collation", text, |spec| Collation::parse(spec))?,
             (None, Some(spec)) => Collation::parse(RawDocument::from_bytes(spec).map_err(RequestError::internal)?)
                 .map_err(|error| {
                     let name = &self.namespace;
@@ -75,11 +75,11 @@ impl Query {
         let member = dataset.and_then(|dataset| dataset.members.first());
         let context = Context::new(&collation).with_version(member.map_or("", |member| member.source_version()));
         let filter = request.filter.as_deref().unwrap_or("{}");
-        let projection = |text| parsed("projection", text, |spec| Projection::parse_in(spec, &context));
-        let sort = |text| parsed("sort", text, |spec| Sort::parse(spec, &collation));
+        let projection = |text| parse_option("projection", text, |spec| Projection::parse_in(spec, &context));
+        let sort = |text| parse_option("sort", text, |spec| Sort::parse(spec, &collation));
         let sort = request.sort.as_deref().map(sort).transpose()?;
         Ok(Compiled {
-            filter: parsed("filter", filter, |spec| Filter::parse_in(spec, &context))?,
+            filter: parse_option("filter", filter, |spec| Filter::parse_in(spec, &context))?,
             projection: request.projection.as_deref().map(projection).transpose()?,
             sort: sort.filter(|sort| !sort.is_by_id() && !request.count),
         })

@@ -1,7 +1,7 @@
-//! Finds when a cluster shows a rename. Pure.
+//! Finds a point in time at which a sharded cluster shows a collection under its new name. Pure.
 //!
-//! The entry of the primary shard is what users see as the event, but the cluster switches only with a later commit. By the
-//! end of the operation it has.
+//! The event of a rename is the oplog entry of the primary shard, but routers switch only with a later commit. They have
+//! certainly switched when the shard ends the operation that coordinates the rename.
 
 use std::collections::BTreeMap;
 

@@ -76,7 +76,8 @@ pub struct Origin {
 impl Origin {
     fn of(entry: &Entry<'_>) -> Option<Origin> {
         let field = |name| raw::find(entry.lsid?, name).ok()?;
-        // A router runs some single writes as transactions of its own. They have the client's session, and may all have one number.
+        // A router runs some single writes as transactions of its own. They have the client's session, and may all have
+        // one number.
         let internal = field("txnUUID").and_then(|id| id.uuid()).map_or(0, |id| {
             let outer = field("txnNumber").and_then(|number| number.number());
             (u128::from_be_bytes(id) as i64).wrapping_add(outer.unwrap_or_default() << 32)
@@ -145,8 +146,8 @@ impl Event {
         names.contains(&self.namespace) || self.renamed_to.as_ref().is_some_and(|to| names.contains(to))
     }
 
-    /// Whether it looks like the deletions that the server makes by itself.
-    pub(super) fn may_be_of_server(&self) -> bool {
+    /// Whether it looks like the deletions that the server makes by itself, for a TTL index or a capped collection.
+    pub(super) fn may_be_automatic_deletion(&self) -> bool {
         self.operation == Operation::Delete && self.origin.is_none() && !self.is_migration
     }
 
@@ -158,7 +159,7 @@ impl Event {
     }
 
     /// Whether it changes the definition of a collection that a command such as `$out` is building.
-    pub(super) fn is_of_temporary(&self) -> bool {
+    pub(super) fn changes_temporary_collection(&self) -> bool {
         let before = self.redefined().and_then(|redefined| redefined.before.as_ref());
         before.is_some_and(PointInTimeCollection::is_temporary)
     }
@@ -201,6 +202,7 @@ pub struct Replay<'a> {
     effects: VecDeque<Effect>,
     databases: DroppedDatabases,
     renames: Renames,
+    /// The dropped collections whose documents the backup lacked.
     dropped_partial: BTreeSet<CollectionUuid>,
     /// Gets a warning for each filter that has left changes out.
     out: &'a Lines,
@@ -393,6 +395,7 @@ impl<'a> Replay<'a> {
             self.dropped_partial.insert(uuid);
         }
 
+        // Changes of documents that are not followed never reach the head.
         match (&self.interest.follow, key) {
             (Follow::Nothing, Some(_)) => return Ok(self.event(operation, uuid, &effect)),
             (Follow::Key(wanted), Some(key)) if key != wanted => return Ok(None),
@@ -495,9 +498,9 @@ impl<'a> Replay<'a> {
             _ => (self.head.collection(uuid)?.namespace(), None),
         };
 
-        let is_wanted = (operations.is_empty() || operations.contains(&operation))
-            && (namespaces.contains(namespace) || renamed_to.is_some_and(|to| namespaces.contains(to)));
-        if !is_wanted {
+        let is_wanted_operation = operations.is_empty() || operations.contains(&operation);
+        let is_wanted_name = || namespaces.contains(namespace) || renamed_to.is_some_and(|to| namespaces.contains(to));
+        if !is_wanted_operation || !is_wanted_name() {
             return None;
         }
 

@@ -16,7 +16,7 @@ use headwater_store::blocks::Blocks;
 
 use super::Lines;
 use super::dataset::{ByKey, Dataset};
-use super::diff::{Difference, Differences, defined, redefined};
+use super::diff::{Difference, Differences, comparable_definition, differing_aspects};
 use super::writer::graph::Graph;
 use super::writer::plan::{Destination, Planner, Write};
 use super::writer::{Outcome, Purpose, Session, Writes};
@@ -123,22 +123,14 @@ impl Rewind {
         }
 
         let has = |spec: &Bytes, field| raw::find(spec, field).is_ok_and(|found| found.is_some());
-        if !is_users(name)
-            || present.is_capped()
-            || [wanted, present]
-                .iter()
-                .any(|collection| has(collection.options(), "timeseries"))
-        {
+        let either_has = |option| has(wanted.options(), option) || has(present.options(), option);
+        if !is_users(name) || present.is_capped() || either_has("timeseries") {
             return conflict(format!(
                 "{name} is capped, a time series or a system collection, so single documents cannot be rewritten; \
                  {restore}"
             ));
         }
-        if wanted.uuid() != present.uuid()
-            && [wanted, present]
-                .iter()
-                .any(|collection| has(collection.options(), "encryptedFields"))
-        {
+        if wanted.uuid() != present.uuid() && either_has("encryptedFields") {
             return conflict(format!(
                 "{name} uses Queryable Encryption and was replaced since, so its queries would miss the earlier documents; \
                  {restore}"
@@ -156,7 +148,10 @@ impl Rewind {
 
         let mut remarks = self.wanted.doubts.clone();
         remarks.extend_from_slice(&self.wanted.remarks);
-        let aspects = redefined(Some(defined(wanted)), Some(defined(present)));
+        let aspects = differing_aspects(
+            Some(comparable_definition(wanted)),
+            Some(comparable_definition(present)),
+        );
         if !aspects.is_empty() {
             remarks.push(format!(
                 "the definition of {name} differs too ({}), and stays as it is",
@@ -177,7 +172,7 @@ impl Rewind {
         let mut view = RewindView::default();
         let mut steps = self.steps()?;
         let mut planner = Planner::new(scratch);
-        let destination = planner.destination(Destination::new(
+        let destination = planner.add_destination(Destination::new(
             self.namespace.clone(),
             &self.present,
             Some(&self.namespace),

@@ -1,7 +1,7 @@
 //! Lists the changes of a search as rows. Each change is in one row, and the id of a row selects exactly its changes. Pure.
 //!
-//! A row has changes of one kind: those that an incident selects or leaves, those of a burst, or the ordinary ones between two pauses.
-//! Only the drops that one `dropDatabase` made are one row whatever their collections.
+//! A row has changes of one kind: those that an incident selects or leaves, those of a burst, or the ordinary ones between two
+//! pauses. Only the drops that one `dropDatabase` made are one row whatever their collections.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,8 @@ struct Row {
     part: Part,
 }
 
-/// At most `limit` rows: drops, renames and those of incidents first, then the largest. With `is_folded`, pauses end no row.
+/// At most `limit` rows: drops, renames and those of incidents first, then the largest. In a *folded* table, the
+/// ordinary changes of a kind are one row, however long the pauses between them.
 pub(crate) fn rows(
     activity: &Activity<'_>,
     judgement: &Judgement,
@@ -69,9 +70,14 @@ pub(crate) fn rows(
             activity.kind(row.mark_ids[0]).operation,
             Operation::Drop | Operation::Rename
         );
-        let is_of_incident = matches!(row.part, Part::Incident(_));
+        let belongs_to_incident = matches!(row.part, Part::Incident(_));
         let first = activity.mark(row.mark_ids[0]).first;
-        Reverse((is_of_catalog, is_of_incident, searched(activity, &row.mark_ids), first))
+        Reverse((
+            is_of_catalog,
+            belongs_to_incident,
+            searched_count(activity, &row.mark_ids),
+            first,
+        ))
     });
     let left_out = all.len().saturating_sub(limit);
     all.truncate(limit);
@@ -99,7 +105,7 @@ pub(crate) fn rows(
         if let Part::Incident(number) = row.part {
             burst.incident.clone_from(&judgement.cases[number].incident.id);
         }
-        if burst.is_database || is_alone(activity, &row) {
+        if burst.is_database || is_selectable_by_options(activity, &row) {
             burst.selection = selection(&burst, search);
         }
         rows.push(burst);
@@ -108,7 +114,7 @@ pub(crate) fn rows(
     Table { rows, left_out }
 }
 
-/// The part of each change that is not ordinary.
+/// The [`Part`] of each change that is not ordinary. If several fit, the first variant wins.
 fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTreeMap<MarkId, Part> {
     let mut parts = BTreeMap::new();
     let mut assign = |mark_id: &MarkId, part: Part| {
@@ -178,7 +184,8 @@ fn partition(activity: &Activity<'_>, parts: &BTreeMap<MarkId, Part>, is_folded:
     let mut rows = Vec::new();
     for (key, row) in by_key {
         let is_of_documents = activity.kind(row.mark_ids[0]).operation.is_of_document();
-        if matches!(key, Key::Database(..)) || row.part != Part::Ordinary || is_folded && is_of_documents {
+        let ignores_pauses = is_folded && is_of_documents;
+        if matches!(key, Key::Database(..)) || row.part != Part::Ordinary || ignores_pauses {
             rows.push(row);
             continue;
         }
@@ -189,12 +196,12 @@ fn partition(activity: &Activity<'_>, parts: &BTreeMap<MarkId, Part>, is_folded:
             part: row.part,
         }));
     }
-    rows.retain(|row| searched(activity, &row.mark_ids) > 0);
+    rows.retain(|row| searched_count(activity, &row.mark_ids) > 0);
     rows
 }
 
 /// The number of the changes that the options of the search select.
-fn searched(activity: &Activity<'_>, mark_ids: &[MarkId]) -> u64 {
+fn searched_count(activity: &Activity<'_>, mark_ids: &[MarkId]) -> u64 {
     activity.marks(mark_ids).map(|mark| u64::from(mark.searched)).sum()
 }
 
@@ -216,14 +223,16 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
     let seconds = marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()).count();
 
     let transaction = common(&marks, Mark::transaction).flatten();
-    let is_of_incident = matches!(row.part, Part::Incident(_));
+    let belongs_to_incident = matches!(row.part, Part::Incident(_));
     Burst {
         row: None,
         routine: match marks[0].cause {
             Cause::Expiry => Some(Routine::Expiry),
             Cause::Cap => Some(Routine::Cap),
             Cause::Compaction => Some(Routine::Compaction),
-            Cause::Client if kind.operation == Operation::Delete && !is_of_incident && is_queue_work(activity, row) => {
+            Cause::Client
+                if kind.operation == Operation::Delete && !belongs_to_incident && is_queue_work(activity, row) =>
+            {
                 Some(Routine::Queue)
             }
             _ => None,
@@ -234,7 +243,7 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
         renamed_to: activity
             .definition(mark_id)
             .and_then(|definition| Some(definition.renamed_to.as_ref()?.to_string())),
-        count: searched(activity, &row.mark_ids),
+        count: searched_count(activity, &row.mark_ids),
         before: span.before().into(),
         first: span.first.into(),
         last: ends.fold(span.last, Ts::max).into(),
@@ -260,7 +269,7 @@ fn is_queue_work(activity: &Activity<'_>, row: &Row) -> bool {
 }
 
 /// Whether the search has no other change with the kind, the session and the time of a row.
-fn is_alone(activity: &Activity<'_>, row: &Row) -> bool {
+fn is_selectable_by_options(activity: &Activity<'_>, row: &Row) -> bool {
     let series = &activity.series[row.mark_ids[0].series];
     let writer = common(&Vec::from_iter(activity.marks(&row.mark_ids)), |mark| mark.writer);
     let span = activity.span(&row.mark_ids);
@@ -277,6 +286,7 @@ fn selection(burst: &Burst, search: &Selection) -> Option<Selection> {
         Operation::Create | Operation::CreateIndex | Operation::Modify => false,
         _ => true,
     };
+    // An undo selects the writes of an earlier run only with `--written-by`.
     let is_spared = burst.run.is_some() && search.written_by.is_empty();
     if !can_be_undone || burst.is_steady || is_spared {
         return None;

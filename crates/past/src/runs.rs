@@ -46,14 +46,14 @@ impl FromStr for RunId {
     }
 }
 
-/// What a run takes back, in the few bytes that an audit entry has. The sets are Bloom filters.
+/// What a run takes back, in the few bytes that an audit entry has. `kinds` and `steps` are Bloom filters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// The kinds of the selected changes.
     kinds: u128,
-    /// The commands that it runs.
+    /// The commands by which it changes definitions.
     steps: u64,
-    /// The number of selected changes; 0 if it may leave others of their kinds and their time.
+    /// The number of selected changes; 0 if the run may skip other changes of the same kinds and time, as with a filter.
     pub(super) changes: u64,
     /// Whether it selects an incident, and leaves nothing of it but rows that the user has excluded.
     pub(super) settles_incident: bool,
@@ -116,7 +116,7 @@ pub struct Run {
     pub footprint: Footprint,
     /// The daemon that carries it out.
     pub node: Option<u64>,
-    /// Whether it has ended without a conflict. Only its outcome has this.
+    /// Whether it has ended without a conflict. This is known only from the audit entry of its outcome.
     pub is_complete: bool,
 }
 
@@ -226,10 +226,12 @@ impl Runs {
     }
 
     /// The runs that took back changes of a kind between two positions, and were not taken back themselves.
-    pub(super) fn that_reverted(&self, kind: &Kind, first: Ts, last: Ts) -> Vec<RunId> {
+    pub(super) fn reverting_runs(&self, kind: &Kind, first: Ts, last: Ts) -> Vec<RunId> {
         let has_kind = |run: &Run| {
             let has = |bits: u128| run.footprint.kinds & bits == bits;
-            has(bits_of(kind)) || kind.operation.is_of_document() && has(bits(&kind.namespace, &[]))
+            // The footprint of a rewind has only the collection, and stands for all changes of its documents.
+            let is_rewound = || kind.operation.is_of_document() && has(bits(&kind.namespace, &[]));
+            has(bits_of(kind)) || is_rewound()
         };
         let runs = self
             .all()
@@ -250,7 +252,7 @@ impl Runs {
     }
 
     /// The number of changes that these runs have taken back for certain.
-    pub(super) fn completed(&self, ids: &[RunId]) -> u64 {
+    pub(super) fn reverted_count(&self, ids: &[RunId]) -> u64 {
         let runs = ids.iter().filter_map(|id| self.0.get(id)).filter(|run| run.is_complete);
         runs.map(|run| run.footprint.changes).sum()
     }

@@ -53,7 +53,7 @@ impl Scan {
         })
     }
 
-    async fn by_key(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
+    async fn scan_in_key_order(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         for range in self.filter.id_ranges() {
             let mut documents = dataset.in_order(&self.namespace, range, self.position.clone())?;
             while self.found < self.limit
@@ -65,7 +65,7 @@ impl Scan {
         Ok(())
     }
 
-    async fn by_insertion(&mut self, part: &Part, out: &Lines) -> Result<(), RequestError> {
+    async fn scan_in_insertion_order(&mut self, part: &Part, out: &Lines) -> Result<(), RequestError> {
         let after = self.position.clone().map(|(key, _)| key.0);
         let mut rows = part.data.rows(part.uuid, after).await.map_err(RequestError::internal)?;
         loop {
@@ -128,8 +128,8 @@ impl Resumable for Scan {
         }
 
         match dataset.parts(&self.namespace) {
-            [part] if is_capped => self.by_insertion(part, out).await?,
-            _ => self.by_key(dataset, out).await?,
+            [part] if is_capped => self.scan_in_insertion_order(part, out).await?,
+            _ => self.scan_in_key_order(dataset, out).await?,
         }
         self.flush(out).await?;
         out.send(PastLine::Count(self.found)).await

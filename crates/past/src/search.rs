@@ -12,7 +12,7 @@ use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff};
 
 use crate::Lines;
 use crate::activity::{Activity, Cause};
-use crate::backup::{Backup, Window, numbered};
+use crate::backup::{Backup, Window, all_stretches};
 use crate::incidents::{HISTORY_SECONDS, Judgement};
 use crate::replay::{Event, Interest, Replay};
 use crate::rows::{Table, rows};
@@ -31,7 +31,7 @@ pub struct Found {
     pub example: Option<DocumentDiff>,
 }
 
-/// Searches a window, which stands for the times of the request. `out` gets only warnings.
+/// Searches a window of the oplog, which the caller has chosen for the times of the request. `out` gets only warnings.
 pub async fn changes(
     backup: &dyn Backup,
     window: &Window,
@@ -65,11 +65,11 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     async fn run(&self, window: &Window) -> Result<Found, RequestError> {
-        let (mut activity, scope) = self.count_with_history(window).await?;
+        let (mut activity, scope) = self.read_with_history(window).await?;
 
         let mut example = None;
         if self.reads_documents() {
-            for (member, stretch) in numbered(window) {
+            for (member, stretch) in all_stretches(window) {
                 let matching = self.mark_matching(member, stretch, &mut activity).await?;
                 example = example.or(matching);
             }
@@ -94,21 +94,21 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Reads what a first judgement asks for, and returns whether there was anything.
+    /// Reads the previous day and the documents that can refine a first judgement. Returns whether it tried to read any.
     async fn add_evidence(&self, judgement: &Judgement, activity: &mut Activity<'_>) -> bool {
         let day = judgement.day_before(activity);
         let times = judgement.times_to_read(activity);
 
-        if let Some(day) = day {
+        if let Some([since, until]) = day {
             // A young backup does not reach back to the day before. The error is ignored, and the rest of the history decides.
-            _ = self.add_day_before(day, activity).await;
-            activity.settle();
+            _ = self.add_day_before(since, until, activity).await;
+            activity.sort_marks();
         }
 
         let mut room = limits::INCIDENT_DOCUMENTS_MAX;
-        for time in &times {
+        for &[since, until] in &times {
             // Without its documents, an incident leaves more rows to the user.
-            if room == 0 || self.add_documents(*time, &mut room, activity).await.is_err() {
+            if room == 0 || self.add_documents(since, until, &mut room, activity).await.is_err() {
                 break;
             }
         }
@@ -119,23 +119,24 @@ impl<'a> Search<'a> {
         self.selector.has_filter() || self.request.example
     }
 
-    /// Counts the changes of a window, and for incidents those before it too.
-    async fn count_with_history(&self, window: &Window) -> Result<(Activity<'a>, Scope), RequestError> {
+    /// Reads the changes of a window, and for incidents the history before it too. If that fails, it warns and reads less.
+    async fn read_with_history(&self, window: &Window) -> Result<(Activity<'a>, Scope), RequestError> {
         if !self.request.find_incidents {
-            return Ok((self.count(window, Scope::Searched).await?, Scope::Searched));
+            return Ok((self.read_activity(window, Scope::Searched).await?, Scope::Searched));
         }
 
         let begin = Ts::new(self.since.seconds().saturating_sub(HISTORY_SECONDS), 0);
         let result = match self.backup.stretches(begin, ends(window)[1]).await {
-            Ok(history) => self.count(&history, Scope::Everything).await,
+            Ok(history) => self.read_activity(&history, Scope::Everything).await,
             Err(error) => Err(error),
         };
+        // A conflict, such as a reader that has disconnected, would end a smaller search too.
         let reason = match result {
             Err(error) if error.kind != RequestErrorKind::Conflict => error.message,
             result => return Ok((result?, Scope::Everything)),
         };
 
-        if let Ok(activity) = self.count(window, Scope::Everything).await {
+        if let Ok(activity) = self.read_activity(window, Scope::Everything).await {
             self.out
                 .warn(format!("the time before the search cannot be compared: {reason}"))
                 .await?;
@@ -143,23 +144,23 @@ impl<'a> Search<'a> {
         }
 
         // The searched collections alone may still fit into memory.
-        let activity = self.count(window, Scope::Searched).await?;
+        let activity = self.read_activity(window, Scope::Searched).await?;
         self.out.warn(format!("no incidents can be found: {reason}")).await?;
         Ok((activity, Scope::Searched))
     }
 
-    async fn count(&self, window: &Window, scope: Scope) -> Result<Activity<'a>, RequestError> {
+    async fn read_activity(&self, window: &Window, scope: Scope) -> Result<Activity<'a>, RequestError> {
         let [begin, end] = ends(window);
         let everything = Interest::everything();
-        let mut activity = Activity::new([begin, self.since, end], self.runs);
-        let mut sized = BTreeSet::new();
+        let mut activity = Activity::new(begin, self.since, end, self.runs);
+        let mut members_with_sizes = BTreeSet::new();
 
-        for (member, stretch) in numbered(window) {
+        for (member, stretch) in all_stretches(window) {
             let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
                 continue;
             };
             replay.warn_only_of(&self.selector.namespaces, self.since);
-            if sized.insert(member) {
+            if members_with_sizes.insert(member) {
                 activity.add_sizes(replay.sizes());
             }
 
@@ -173,12 +174,12 @@ impl<'a> Search<'a> {
                 let is_recent = event.at > self.since;
                 let is_searched = is_recent && is_listed && !self.reads_documents() && self.selector.admits(&event);
                 activity.add(&event, is_searched, cause(&event, &replay))?;
-                if is_recent && event.may_be_of_server() && replay.expires(event.collection) {
+                if is_recent && event.may_be_automatic_deletion() && replay.expires(event.collection) {
                     expiring.insert(event.collection);
                 }
             }
             activity.add_actions(replay.into_actions());
-            activity.settle();
+            activity.sort_marks();
 
             match self.mark_expired(member, stretch, &expiring, &mut activity).await {
                 Err(error) if error.kind == RequestErrorKind::NotRestorable => {
@@ -191,11 +192,11 @@ impl<'a> Search<'a> {
         Ok(activity)
     }
 
-    async fn add_day_before(&self, [since, until]: [Ts; 2], activity: &mut Activity<'_>) -> Result<(), RequestError> {
+    async fn add_day_before(&self, since: Ts, until: Ts, activity: &mut Activity<'_>) -> Result<(), RequestError> {
         let everything = Interest::everything();
         let window = self.backup.stretches(since, until).await?;
 
-        for (member, stretch) in numbered(&window) {
+        for (member, stretch) in all_stretches(&window) {
             let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
                 continue;
             };
@@ -226,7 +227,7 @@ fn ends(window: &Window) -> [Ts; 2] {
 fn cause(event: &Event, replay: &Replay<'_>) -> Cause {
     if replay.excludes(event) {
         Cause::NotBackedUp
-    } else if event.may_be_of_server() && replay.is_capped(event.collection) {
+    } else if event.may_be_automatic_deletion() && replay.is_capped(event.collection) {
         Cause::Cap
     } else {
         Cause::Client

@@ -14,10 +14,10 @@ use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Filter};
 
 use super::Lines;
-use super::backup::{Backup, numbered};
+use super::backup::{Backup, all_stretches};
 use super::change_set::ChangeSet;
 use super::kind::{canonical, fields_of};
-use super::query::parsed;
+use super::query::parse_option;
 use super::replay::{Detail, Event, Interest, Origin};
 use super::runs::RunId;
 
@@ -29,6 +29,14 @@ enum Sessions {
     Without,
     Any,
     One(u128),
+}
+
+/// The versions of a changed document of which one must match a filter.
+#[derive(Clone, Copy, Debug)]
+enum Side {
+    Before,
+    After,
+    Either,
 }
 
 /// A valid selection, without its times.
@@ -52,22 +60,22 @@ pub struct Selector {
     fields: Vec<String>,
     session: Option<Sessions>,
     transaction: Option<(u128, i64)>,
-    /// Each filter, with whether it may match before and after the change.
-    filters: Vec<(Filter, [bool; 2])>,
+    /// A change is selected only if it meets all of these.
+    filters: Vec<(Filter, Side)>,
 }
 
 impl Selector {
     /// Checks a selection before anything is read.
     pub fn new(selection: &Selection) -> Result<Selector, RequestError> {
         let mut filters = Vec::new();
-        for (text, sides) in [
-            (&selection.filter, [true, true]),
-            (&selection.filter_before, [true, false]),
-            (&selection.filter_after, [false, true]),
+        for (text, side) in [
+            (&selection.filter, Side::Either),
+            (&selection.filter_before, Side::Before),
+            (&selection.filter_after, Side::After),
         ] {
             if let Some(text) = text {
-                let filter = parsed("filter", text, |spec| Filter::parse(spec, &Collation::simple()))?;
-                filters.push((filter, sides));
+                let filter = parse_option("filter", text, |spec| Filter::parse(spec, &Collation::simple()))?;
+                filters.push((filter, side));
             }
         }
 
@@ -141,7 +149,7 @@ impl Selector {
         let window = backup.stretches(incident.since, until).await?;
 
         let everything = Interest::everything();
-        for (member, stretch) in numbered(&window) {
+        for (member, stretch) in all_stretches(&window) {
             let Some(mut replay) = backup.replay(member, stretch, &everything, out).await? else {
                 continue;
             };
@@ -189,15 +197,18 @@ impl Selector {
     }
 
     /// Whether a change belongs to the incident, whatever the other options say.
-    pub(crate) fn is_of_incident(&self, event: &Event) -> bool {
+    pub(crate) fn belongs_to_incident(&self, event: &Event) -> bool {
         let is_in_its_transaction = event
             .origin
             .is_some_and(|origin| self.transactions.contains(&origin.id()));
-        is_in_its_transaction && is_of_users(event) || self.incident.as_ref().is_some_and(|id| id.has(event))
+        if is_in_its_transaction && concerns_user_data(event) {
+            return true;
+        }
+        self.incident.as_ref().is_some_and(|id| id.has(event))
     }
 
     /// Whether a change is in one of the selected rows.
-    pub(crate) fn is_of_rows(&self, event: &Event) -> bool {
+    pub(crate) fn belongs_to_rows(&self, event: &Event) -> bool {
         self.rows.iter().any(|row| row.has(event))
     }
 
@@ -219,21 +230,21 @@ impl Selector {
     /// Whether a search lists the changes of a collection. By default it lists those of views and accounts too.
     pub fn lists(&self, event: &Event) -> bool {
         let is_of_default = self.namespaces == Namespaces::OfUsers && event.operation.is_of_document();
-        event.is_in(&self.namespaces) || is_of_default && is_of_users(event)
+        event.is_in(&self.namespaces) || (is_of_default && concerns_user_data(event))
     }
 
     /// Whether an undo follows the changes of a collection.
     pub fn follows(&self, event: &Event) -> bool {
         let is_default = self.namespaces == Namespaces::OfUsers;
         if self.sets().next().is_none() {
-            return event.is_in(&self.namespaces) || is_default && holds_views(&event.namespace);
+            return event.is_in(&self.namespaces) || (is_default && holds_views(&event.namespace));
         }
 
         let may_concern = |name: &Namespace| {
             self.transaction_collections.contains(name) || self.sets().any(|set| set.may_concern(name))
         };
-        (event.is_in(&self.namespaces) || is_default && is_of_users(event))
-            && event.renamed_to.iter().chain([&event.namespace]).any(may_concern)
+        let is_chosen = event.is_in(&self.namespaces) || (is_default && concerns_user_data(event));
+        is_chosen && event.renamed_to.iter().chain([&event.namespace]).any(may_concern)
     }
 
     /// Whether a change in a chosen collection is selected, as far as its oplog entry shows.
@@ -255,6 +266,7 @@ impl Selector {
         };
         let has_fields = |record| operation == Operation::Update && self.fields.contains(&fields_of(operation, record));
 
+        // Each option is either absent or met.
         (self.operations.is_empty() || self.operations.contains(&operation))
             && self.session.is_none_or(has_session)
             && self
@@ -262,22 +274,26 @@ impl Selector {
                 .is_none_or(|wanted| origin.map(Origin::id) == Some(wanted))
             && (self.written_by.is_empty() || session.is_some_and(|id| self.written_by.contains(&RunId::of(id))))
             && (self.fields.is_empty() || record.is_some_and(has_fields))
-            && (self.sets().next().is_none() || self.is_of_incident(event) || self.is_of_rows(event))
+            && (self.sets().next().is_none() || self.belongs_to_incident(event) || self.belongs_to_rows(event))
             && !self.is_excepted(event)
     }
 
     /// Whether the document before and after a change meets the filters.
     pub(super) fn matches(&self, states: [&Option<Bytes>; 2]) -> Result<bool, RequestError> {
-        'filters: for (filter, sides) in &self.filters {
-            for (state, may_match) in states.iter().zip(sides) {
-                if *may_match
-                    && let Some(document) = state
-                    && filter.matches(document).map_err(RequestError::invalid)?
-                {
-                    continue 'filters;
-                }
+        let [before, after] = states;
+        for (filter, side) in &self.filters {
+            let matches = |state: &Option<Bytes>| match state {
+                Some(document) => filter.matches(document).map_err(RequestError::invalid),
+                None => Ok(false),
+            };
+            let is_met = match side {
+                Side::Before => matches(before)?,
+                Side::After => matches(after)?,
+                Side::Either => matches(before)? || matches(after)?,
+            };
+            if !is_met {
+                return Ok(false);
             }
-            return Ok(false);
         }
         Ok(true)
     }
@@ -297,7 +313,7 @@ pub(super) fn holds_accounts_or_views(name: &Namespace) -> bool {
 }
 
 /// Whether a change is about something that users have made, and not the server.
-pub(super) fn is_of_users(event: &Event) -> bool {
+pub(super) fn concerns_user_data(event: &Event) -> bool {
     event.is_in(&Namespaces::OfUsers) || holds_accounts_or_views(&event.namespace)
 }
 

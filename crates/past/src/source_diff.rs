@@ -13,7 +13,7 @@ use headwater_query::KeyRange;
 
 use super::Lines;
 use super::dataset::Dataset;
-use super::diff::{Difference, Progress, Report, chosen};
+use super::diff::{Checkpoint, Difference, Progress, Report, choose_collections};
 use super::live::LiveDatabase;
 use super::meter::Meter;
 
@@ -29,34 +29,37 @@ pub async fn run(
     out: &Lines,
 ) -> Result<(), RequestError> {
     let listed = live.collections(names).await?;
-    let (mut chosen, lacking) = chosen(
+    let (mut chosen, omission_remark) = choose_collections(
         names,
         from.names().filter(|name| is_users(name)).chain(listed.keys()),
         &[from],
     )?;
-    if let Some((reached, ..)) = &progress.0 {
-        chosen.retain(|name| *name >= reached);
+    if let Some(checkpoint) = &progress.0 {
+        chosen.retain(|name| **name >= checkpoint.name);
     } else {
         out.send(PastLine::From(from.at.into())).await?;
-        for doubt in from.doubts.iter().chain(&from.remarks).chain(&lacking) {
+        for doubt in from.doubts.iter().chain(&from.remarks).chain(&omission_remark) {
             out.warn(doubt.clone()).await?;
         }
     }
 
     for name in chosen {
-        let (defined, documents) = match listed.get(name) {
-            Some(found) => (Some(live.defined(found).await?), live.documents(found, meter).await?),
+        let (definition, documents) = match listed.get(name) {
+            Some(found) => (
+                Some(live.comparable_definition(found).await?),
+                live.documents(found, meter).await?,
+            ),
             None => (None, stream::empty().boxed()),
         };
         let stored = stream::try_unfold(from.in_order(name, KeyRange::ALL, None)?, |mut scan| async move {
             Ok(scan.next().await?.map(|(_, document)| (document, scan)))
         });
 
-        let mut report = Report::new(name, from, defined, show, out);
+        let mut report = Report::new(name, from, definition, show, out);
         let mut resumed_after = None;
-        if let Some((_, key, summary)) = progress.0.take_if(|(reached, ..)| *reached == *name) {
-            resumed_after = key;
-            report.summary = summary;
+        if let Some(checkpoint) = progress.0.take_if(|checkpoint| checkpoint.name == *name) {
+            resumed_after = checkpoint.last_key;
+            report.summary = checkpoint.summary;
         }
 
         let mut last = resumed_after.clone();
@@ -76,7 +79,11 @@ pub async fn run(
             Ok::<(), RequestError>(())
         };
         if let Err(error) = comparison.await {
-            progress.0 = Some((name.clone(), last, report.summary));
+            progress.0 = Some(Checkpoint {
+                name: name.clone(),
+                last_key: last,
+                summary: report.summary,
+            });
             return Err(error);
         }
         report.finish().await?;

@@ -102,7 +102,7 @@ pub struct Rows<'a> {
     /// The unread blocks of each run, and the rest of its current one.
     runs: Vec<(std::slice::Iter<'a, BlockId>, Bytes)>,
     in_memory: std::slice::Iter<'a, Row>,
-    /// The next key of each run.
+    /// The next key of each run, with the index of the run. The rows in memory have the index after the last stored run.
     next: BTreeSet<(Bytes, usize)>,
     /// The runs whose next key is not read yet.
     to_advance: Vec<usize>,

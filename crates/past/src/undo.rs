@@ -44,8 +44,11 @@ pub struct Intent {
     pub selector: Selector,
     /// The earlier runs of the deployment.
     pub runs: Runs,
+    /// The paths whose later changes are increments, which are added to the restored value.
     counters: Vec<String>,
+    /// The paths whose selected changes are not taken back.
     keep_fields: Vec<String>,
+    /// Which side wins a conflict. Without a preference, the document stays as it is.
     prefer: Option<Preference>,
     /// The documents to which the preference applies; empty for all.
     preferred: BTreeSet<DocumentKey>,

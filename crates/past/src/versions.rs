@@ -48,7 +48,8 @@ impl Versions {
         &mut self,
         at: Ts,
         member: usize,
-        (operation, origin): (Option<Operation>, Option<Origin>),
+        operation: Option<Operation>,
+        origin: Option<Origin>,
         document: Option<&[u8]>,
     ) -> Result<(), RequestError> {
         self.bytes += document.map_or(0, <[u8]>::len) + STATE_OVERHEAD;
@@ -87,7 +88,7 @@ fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVer
     let mut fields = Vec::new();
     let mut operation = state.operation;
     if let (Some(old), Some(new)) = (previous, &state.document) {
-        differing(old, new, "", &mut fields);
+        add_differing_paths(old, new, "", &mut fields);
         operation = operation.map(|kind| if kind.is_of_document() { Operation::Update } else { kind });
     }
 
@@ -101,7 +102,7 @@ fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVer
 }
 
 /// Appends the paths at which two documents differ. An array counts as one value.
-pub(crate) fn differing(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<String>) {
+pub(crate) fn add_differing_paths(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<String>) {
     let [old, new]: [BTreeMap<&[u8], Element<'_>>; 2] = [old, new].map(|document| {
         raw::elements(document)
             .flatten()
@@ -114,7 +115,7 @@ pub(crate) fn differing(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<St
         match (old.get(name), new.get(name)) {
             (Some(a), Some(b)) if (a.kind, a.value) == (b.kind, b.value) => {}
             (Some(a), Some(b)) if a.document().and(b.document()).is_some() => {
-                differing(a.value, b.value, &format!("{path}."), paths)
+                add_differing_paths(a.value, b.value, &format!("{path}."), paths)
             }
             _ => paths.push(path),
         }

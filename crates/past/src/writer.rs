@@ -2,7 +2,7 @@
 //!
 //! A batch is one transaction that reads its documents and then writes them. That is the compare-and-set: an application's
 //! write in between aborts the transaction, and a later one waits for it. A condition in the query could not do this, since it
-//! takes `1.0` for `1`. A batch that fails is halved until the unit that causes it is known.
+//! takes `1.0` for `1`. A batch that fails is halved until the cause is one *unit*: writes that must stay together.
 //!
 //! Inserts are several times faster without a transaction, so only those that fail there get one.
 
@@ -75,6 +75,7 @@ impl Writes {
         session: &mut Session<'_>,
         purpose: &mut impl Purpose,
     ) -> Result<(), RequestError> {
+        // After a round without any success, one last round records the rejections.
         let mut rejected = None;
         let mut is_last = false;
         loop {
@@ -123,7 +124,7 @@ impl Round<'_> {
                 return Ok(());
             }
 
-            if let Some(left) = self.insert(&mut batch, session, purpose).await? {
+            if let Some(left) = self.try_plain_inserts(&mut batch, session, purpose).await? {
                 batch_limit = (batch_limit * 2).min(limits::WRITE_BATCH_DOCUMENTS);
                 waiting = left.into_iter().chain(waiting).collect();
                 continue;
@@ -170,7 +171,8 @@ impl Round<'_> {
         }
     }
 
-    /// Takes units of one shard until they have `limit` writes: first those that are `waiting` for another attempt, then new ones.
+    /// Takes units of one shard until they have `limit` writes: first those that are `waiting` for another attempt,
+    /// then new ones.
     async fn next_batch(
         &self,
         waiting: &mut VecDeque<Unit>,
@@ -215,7 +217,7 @@ impl Round<'_> {
     }
 
     /// Writes a batch without a transaction if it has only plain inserts. Returns the units that need a transaction after all.
-    async fn insert(
+    async fn try_plain_inserts(
         &mut self,
         batch: &mut Vec<Unit>,
         session: &mut Session<'_>,
@@ -239,6 +241,7 @@ impl Round<'_> {
             }
         }
 
+        // A unit that is still `Tried::Never` had no failed attempt, so it is written.
         let left = batch.extract_if(.., |unit| unit.tried != Tried::Never).collect();
         let outcomes = batch.iter().map(|_| Outcome::Written).collect();
         self.record(batch, outcomes, purpose).await?;
@@ -260,6 +263,7 @@ impl Round<'_> {
         Ok(Vec::new())
     }
 
+    /// Reads, compares and writes a batch in one transaction. Returns the outcome of each write, in order.
     async fn transact<P: Purpose>(
         &self,
         batch: &[Unit],
@@ -275,7 +279,7 @@ impl Round<'_> {
         for unit in batch {
             // An insert with an unknown result counts as written if its document is there.
             if let (Tried::Unknown, [write]) = (unit.tried, &unit.writes[..])
-                && self.live(write, &found).first() == write.wanted.as_ref()
+                && self.live_documents(write, &found).first() == write.wanted.as_ref()
             {
                 outcomes.push(Outcome::Written);
                 continue;
@@ -304,7 +308,7 @@ impl Round<'_> {
     }
 
     /// The live documents with the `_id` of a write.
-    fn live<'f>(&self, write: &Write, found: &'f Found) -> &'f [Bytes] {
+    fn live_documents<'f>(&self, write: &Write, found: &'f Found) -> &'f [Bytes] {
         let key = DocumentKey::of_document(write.document()).ok();
         key.and_then(|key| found.get(&(write.destination, key)))
             .map_or(&[], Vec::as_slice)
@@ -313,7 +317,7 @@ impl Round<'_> {
     /// A write as it applies to the live document.
     fn decide<P: Purpose>(&self, write: &Write, found: &Found, purpose: &P) -> Result<Write, P::Conflict> {
         let to = &self.writes.destinations[write.destination];
-        let found = self.live(write, found);
+        let found = self.live_documents(write, found);
         let live = found
             .iter()
             .find(|live| to.shard_key(live) == to.shard_key(write.document()));

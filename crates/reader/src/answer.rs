@@ -86,7 +86,7 @@ where
     let work = Box::pin(work(reading.clone(), Lines(sender)));
     let worker = spawn_isolated(&*ctx.host.spawn, async move {
         let _permit = permit;
-        let outcome = metered(work, &reading.meter).await;
+        let outcome = run_within_read_limit(work, &reading.meter).await;
         outcome.map_err(|error| reading.with_cause(error))
     });
 
@@ -146,7 +146,7 @@ async fn supervise(
             Ok(Err(ended)) => Err(RequestError::internal(ended)),
             Err(_) => {
                 stop_worker();
-                Err(exceeded("took", &readable::seconds(seconds), "--max-time"))
+                Err(limit_error("took", &readable::seconds(seconds), "--max-time"))
             }
         }
     };
@@ -186,19 +186,19 @@ async fn send_answer(
 }
 
 /// Runs `work` until it has read too much or is interrupted.
-async fn metered(
+async fn run_within_read_limit(
     mut work: impl Future<Output = Result<(), RequestError>> + Unpin,
     meter: &Meter,
 ) -> Result<(), RequestError> {
     tokio::select! {
         biased;
-        limit = meter.exceeded() => Err(exceeded("read", &readable::bytes(limit), "--max-read")),
+        limit = meter.exceeded() => Err(limit_error("read", &readable::bytes(limit), "--max-read")),
         // Computations find the interrupt through this scope, which must be entered at every poll.
         outcome = poll_fn(|cx| meter.interrupt.scope(|| work.poll_unpin(cx))) => outcome,
     }
 }
 
-fn exceeded(verb: &str, limit: &str, option: &str) -> RequestError {
+fn limit_error(verb: &str, limit: &str, option: &str) -> RequestError {
     RequestError::invalid(format!(
         "the request {verb} more than {limit}; narrow it, or raise {option}"
     ))

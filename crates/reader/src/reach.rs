@@ -2,8 +2,8 @@
 
 use headwater_model::{Ts, readable};
 
-/// Less history than this is not worth another search.
-const WORTH_SECONDS: u32 = 60;
+/// The user is told of earlier history only if there is at least this much of it.
+const MENTIONED_MIN_SECONDS: u32 = 60;
 
 /// Where a search begins, and what the user is told about that.
 pub(crate) struct Reach {
@@ -22,7 +22,7 @@ impl Reach {
         }
 
         let earlier = begin.seconds().saturating_sub(oldest.seconds());
-        if earlier >= WORTH_SECONDS {
+        if earlier >= MENTIONED_MIN_SECONDS {
             let span = readable::seconds(earlier.into());
             remarks.push(format!(
                 "{span} of earlier history are not searched; --since {oldest} includes them"

@@ -42,9 +42,9 @@ pub type Keys = BTreeSet<DocumentKey>;
 /// Collections that are read whatever their names.
 pub(crate) type Uuids = BTreeSet<CollectionUuid>;
 
-/// What one request reads with.
+/// The context of one request that reads the past.
 pub struct Reading {
-    /// What it reads.
+    /// The replica set or the cluster that it reads.
     pub subject: Subject,
     /// Counts what it has read.
     pub meter: Arc<Meter>,
@@ -109,7 +109,7 @@ impl Reading {
         keys: Option<&Keys>,
     ) -> Result<Dataset, RequestError> {
         let time = cluster_time(members, at).await?;
-        let reader = Reader {
+        let reader = MemberOpener {
             reading: self,
             names,
             keys,
@@ -159,7 +159,7 @@ impl Reading {
             fixed.get_or_init(|| [At::Position(from.at.into()), At::Position(to.at.into())]);
 
             let mut progress = progress.lock().await;
-            diff::run(names, [&from, &to], request.show, &mut progress, out).await
+            diff::run(names, &from, &to, request.show, &mut progress, out).await
         };
         self.despite_grooms(attempt).await
     }
@@ -237,11 +237,12 @@ impl Reading {
         if let Some(data) = self
             .recent
             .get(&key)
-            .and_then(|kept| kept.attach(self.repository(set, plan)))
+            .and_then(|kept| kept.attach(self.image_blocks(set, plan)))
         {
             return Ok(data);
         }
 
+        // A point in time with only a few keys serves no other request, so it is not cached.
         if let Some(keys) = keys
             && !plan.needs_no_oplog()
         {
@@ -272,7 +273,7 @@ impl Reading {
             let scratch = scratch.clone();
             Box::pin(async move {
                 self.meter.add(oplog_bytes).await;
-                materialize_from(set, plan, self.repository(set, plan), scratch, extent).await
+                materialize_from(set, plan, self.image_blocks(set, plan), scratch, extent).await
             })
         };
 
@@ -300,15 +301,15 @@ impl Reading {
         Box::pin(materialize_from(
             set,
             plan,
-            self.repository(set, plan),
+            self.image_blocks(set, plan),
             self.scratch.clone(),
             extent,
         ))
         .await
     }
 
-    /// The blocks of a plan's image.
-    fn repository(&self, set: &Arc<ReplicaSetContext>, plan: &Plan) -> Arc<dyn Blocks> {
+    /// The blocks of a plan's image. Their reads are counted, and the image is noted for [`Reading::with_cause`].
+    fn image_blocks(&self, set: &Arc<ReplicaSetContext>, plan: &Plan) -> Arc<dyn Blocks> {
         self.opened.lock().push((set.clone(), plan.base.clone()));
         self.meter.counting(self.shortcuts.watching(plan, blocks(set)))
     }
@@ -342,14 +343,14 @@ impl Reading {
 }
 
 /// Opens the members of a cluster with the documents that a request reads.
-struct Reader<'a> {
+struct MemberOpener<'a> {
     reading: &'a Reading,
     names: &'a Namespaces,
     keys: Option<&'a Keys>,
 }
 
 #[async_trait]
-impl Opener for Reader<'_> {
+impl Opener for MemberOpener<'_> {
     type Data = PointInTimeData;
 
     async fn open(

@@ -18,17 +18,19 @@ use crate::reading::Uuids;
 /// How long a point in time is kept after its last use: about as long as a user examines a mistake.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
+/// Identifies a point in time, and the collections whose documents it has.
+///
 /// Each request makes its own plan first, so a point in time that can no longer be restored is never found here.
 pub(crate) type Key = (ReplicaSetId, Plan, Namespaces, Uuids);
 
 /// The points in time, the last used first.
 #[derive(Default)]
-pub(crate) struct Recent(Mutex<VecDeque<Kept>>);
+pub(crate) struct Recent(Mutex<VecDeque<CacheEntry>>);
 
-struct Kept {
+struct CacheEntry {
     key: Key,
     data: Arc<Detached>,
-    until: Instant,
+    expires_at: Instant,
 }
 
 impl Recent {
@@ -38,13 +40,15 @@ impl Recent {
         let found = entries.remove(index)?;
 
         let data = found.data.clone();
-        entries.push_front(Kept {
-            until: Instant::now() + KEPT_FOR,
+        entries.push_front(CacheEntry {
+            expires_at: Instant::now() + KEPT_FOR,
             ..found
         });
         Some(data)
     }
 
+    /// Adds an entry, and evicts others if necessary.
+    ///
     /// Each collection and each shard has its own entry, and most are small. So their memory is limited, and not their number.
     pub fn keep(self: &Arc<Self>, host: &Host, key: Key, data: Detached) {
         let mut entries = self.0.lock();
@@ -59,10 +63,10 @@ impl Recent {
             .detach();
         }
 
-        entries.push_front(Kept {
+        entries.push_front(CacheEntry {
             key,
             data: Arc::new(data),
-            until: Instant::now() + KEPT_FOR,
+            expires_at: Instant::now() + KEPT_FOR,
         });
 
         let max_bytes = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES;
@@ -81,7 +85,7 @@ impl Recent {
     /// Removes the entries that are due, and returns when the next one is.
     fn expire(&self) -> Option<Instant> {
         let mut entries = self.0.lock();
-        entries.retain(|kept| kept.until > Instant::now());
-        entries.back().map(|kept| kept.until)
+        entries.retain(|kept| kept.expires_at > Instant::now());
+        entries.back().map(|kept| kept.expires_at)
     }
 }

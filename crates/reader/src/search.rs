@@ -76,11 +76,13 @@ impl Reading {
                     versions.add(
                         event.at,
                         member,
-                        (Some(event.operation), event.origin),
+                        Some(event.operation),
+                        event.origin,
                         document.as_deref(),
                     )?;
                 }
 
+                // A cluster shows a rename only at the end of its operation, so the document is read there too.
                 for (at, end) in replay.into_actions().ends_of_renames {
                     if let Some(operation) = lookups.get(&at).copied() {
                         lookups.insert(end, operation);
@@ -94,7 +96,7 @@ impl Reading {
         for (at, operation) in lookups {
             if let Some(dataset) = self.open_for_version(at, operation, name, key, out).await? {
                 let document = dataset.by_key(name)?.get(key).await?.pop();
-                versions.add(at, member, (operation, None), document.as_deref())?;
+                versions.add(at, member, operation, None, document.as_deref())?;
             }
         }
 
@@ -237,12 +239,12 @@ impl Reading {
 
     /// The eras of a cluster (periods with the same shards) within a window, as far as they can be read.
     async fn eras(&self, window: &Window<'_>) -> Vec<Era> {
-        let (Subject::Cluster(members), Some((_, of_config))) = (&self.subject, window.first()) else {
+        let (Subject::Cluster(members), Some((_, config_stretches))) = (&self.subject, window.first()) else {
             return Vec::new();
         };
 
         let mut all = Vec::new();
-        for stretch in of_config {
+        for stretch in config_stretches {
             let range = Restorable {
                 incarnation: stretch.start.incarnation(),
                 from: stretch.start.until,
@@ -321,7 +323,7 @@ fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Coverage, RequestError>
         let mut gaps = gaps_around(stretches, from, to);
         // The config servers come first, and belong to every era.
         if index > 0 {
-            gaps = while_member(gaps, set.id.set(), eras);
+            gaps = gaps_while_member(gaps, set.id.set(), eras);
         }
 
         if let Some([begin, _]) = gaps.first()
@@ -355,8 +357,8 @@ fn gaps_around(stretches: &[Stretch], from: Ts, to: Ts) -> Vec<[Ts; 2]> {
     gaps
 }
 
-/// Cuts the eras without a shard out of its gaps: it lacks nothing from the time before it joined, or after it left.
-fn while_member(mut gaps: Vec<[Ts; 2]>, set: &str, eras: &[Era]) -> Vec<[Ts; 2]> {
+/// The parts of a shard's gaps during which it belonged to the cluster. It lacks nothing before it joined, or after it left.
+fn gaps_while_member(mut gaps: Vec<[Ts; 2]>, set: &str, eras: &[Era]) -> Vec<[Ts; 2]> {
     for era in eras {
         if era.shards.sets.values().any(|member| member == set) {
             continue;

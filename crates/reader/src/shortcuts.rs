@@ -1,8 +1,8 @@
 //! Window images and the recovery image are *shortcuts*: a replay from one is shorter than from the snapshot before it. This
 //! module knows whether a request still uses them.
 //!
-//! Reads of the past look into the trees of an image, where no other image can stand in. So after damage the request is repeated
-//! from snapshots, as it is after an expiry.
+//! A read of the past follows the trees of one image, and cannot take a lost block from another. So after damage the whole
+//! request is repeated from snapshots, as it is after an expiry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use headwater_restorer::fallback::{from_snapshot, is_shortcut};
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 
-/// What one request has learnt of those images.
+/// What one request knows about the shortcuts: whether one has lacked a block, and whether it has stopped using them.
 #[derive(Default)]
 pub(crate) struct Shortcuts {
     lacked_block: Arc<AtomicBool>,

@@ -32,14 +32,20 @@ impl Reading {
                 "--since is later than --until, or in the future; choose an earlier one",
             ));
         }
-        self.despite_grooms(|| Box::pin(self.plan_between(intent, [since, until, end], out)))
+        self.despite_grooms(|| Box::pin(self.plan_between(intent, since, until, end, out)))
             .await
     }
 
-    async fn plan_between(&self, intent: &Intent, times: [Ts; 3], out: &Lines) -> Result<UndoPlan, RequestError> {
-        let [since, ..] = times;
+    async fn plan_between(
+        &self,
+        intent: &Intent,
+        since: Ts,
+        until: Ts,
+        end: Ts,
+        out: &Lines,
+    ) -> Result<UndoPlan, RequestError> {
         let window = self.unbroken_window(since).await?;
-        UndoPlan::read(self, &without_sets(window), intent, times, out).await
+        UndoPlan::read(self, &without_sets(window), intent, since, until, end, out).await
     }
 
     /// The window from `since` on, which must have at most one stretch for each member. It reaches to that member's last entry,

@@ -1,4 +1,4 @@
-//! What a document shows about its change, and the oplog does not. Pure.
+//! Extracts what the oplog lacks from a changed document: the ids in it, and what a replacement has altered. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use headwater_oplog::raw::{self, Element, kind};
 
 use crate::change_set::hash;
 use crate::kind::Traits;
-use crate::versions::differing;
+use crate::versions::add_differing_paths;
 
 /// The fields by which other documents refer to a document.
 const KEYS: [&[u8]; 7] = [b"_id", b"id", b"uuid", b"key", b"slug", b"username", b"email"];
@@ -36,7 +36,7 @@ impl Content {
         let new = references(after);
         let changed_first = old.symmetric_difference(&new).chain(old.intersection(&new));
         Content {
-            keys: keys.filter_map(id).collect(),
+            keys: keys.filter_map(id_hash).collect(),
             references: changed_first.take(IDS_KEPT).copied().collect(),
             removed: old.difference(&new).take(IDS_KEPT).copied().collect(),
         }
@@ -48,7 +48,7 @@ impl Content {
 }
 
 /// The hash of a value that can be an id. Applications also store an ObjectId as text.
-fn id(field: Element<'_>) -> Option<u64> {
+fn id_hash(field: Element<'_>) -> Option<u64> {
     match field.kind {
         _ if field.value.len() > ID_BYTES => None,
         kind::OBJECT_ID => Some(hash(&[hex::encode(field.value).as_bytes()])),
@@ -69,7 +69,7 @@ fn references(document: Option<&[u8]>) -> BTreeSet<u64> {
     found
 }
 
-/// `name` is that of the field, or of its array.
+/// Adds the possible ids in a field to `found`. For an element of an array, `name` is that of the array.
 fn add_references(field: Element<'_>, name: &[u8], depth: usize, found: &mut BTreeSet<u64>) {
     if depth > 0
         && let Some(inner) = field.document().or(field.array())
@@ -79,7 +79,7 @@ fn add_references(field: Element<'_>, name: &[u8], depth: usize, found: &mut BTr
             add_references(child, name, depth - 1, found);
         }
     } else if field.number().is_none() || is_foreign_key(name) {
-        found.extend(id(field));
+        found.extend(id_hash(field));
     }
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Replaced {
 impl Replaced {
     pub fn of(before: &[u8], after: &[u8]) -> Replaced {
         let mut paths = Vec::new();
-        differing(before, after, "", &mut paths);
+        add_differing_paths(before, after, "", &mut paths);
 
         let mut traits = Traits::default();
         for path in &paths {

@@ -35,33 +35,35 @@ pub(crate) enum Cause {
 /// Consecutive changes of one kind: one write, a moment of one statement, or more when memory is short.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
+    /// The oplog positions of the first and the last change.
     pub first: Ts,
     pub last: Ts,
+    /// Their times by the server's clock, which is finer than the seconds of a position.
     pub begin: Millis,
     pub end: Millis,
     pub count: u32,
     pub cause: Cause,
     pub writer: Writer,
     /// The `txnNumber`, if all of the changes have the same. It stands for one command or transaction of the session.
-    pub number: Option<i64>,
+    pub txn_number: Option<i64>,
     /// Whether any is part of a transaction.
     pub is_transaction: bool,
     /// The hash of the values that all of them wrote, dates aside; 0 if they differ or have none.
     pub value: u32,
     /// The same for their dates.
     pub dates: u32,
-    /// The traits that all of them have.
+    /// The hashes of single written values; a slot is 0 unless all of the changes agree in it.
     pub traits: Traits,
     /// The hash of the paths that a single replacement has changed, if its document was read; else 0.
     pub replaced: u32,
     /// The hash of the first `_id`.
     pub key: u32,
     /// How many of the changes have another `_id` than the previous change of their kind.
-    pub moves: u32,
+    pub id_changes: u32,
     /// How many of the changes have a higher `_id` than the previous change of their kind.
-    pub ascents: u32,
+    pub id_ascents: u32,
     /// The second in which the oldest of the documents was inserted; 0 if the history does not show it.
-    pub born: u32,
+    pub inserted_second: u32,
     /// Whether they only add documents or fields.
     pub only_adds: bool,
     /// How many the options of the search select.
@@ -75,15 +77,15 @@ pub(crate) struct Mark {
 impl Mark {
     /// Whether `next` comes from the same command and moment, so that merging the two loses nothing.
     pub fn is_continued_by(&self, next: &Mark) -> bool {
-        let is_same_command = self.writer == next.writer && self.number == next.number;
+        let is_same_command = self.writer == next.writer && self.txn_number == next.txn_number;
         let is_same_moment = self.begin == next.begin && self.value == next.value;
         is_same_command && (self.last == next.first || is_same_moment)
     }
 
     /// Merges `next` into this mark. Properties in which the two differ become unknown.
     pub fn absorb(&mut self, next: &Mark) {
-        if self.writer != next.writer || self.number != next.number {
-            self.number = None;
+        if self.writer != next.writer || self.txn_number != next.txn_number {
+            self.txn_number = None;
         }
         if self.writer != next.writer {
             self.writer = Writer::Any;
@@ -106,9 +108,9 @@ impl Mark {
         self.end = self.end.max(next.end);
         self.count += next.count;
         self.is_transaction |= next.is_transaction;
-        self.moves += next.moves;
-        self.ascents += next.ascents;
-        self.born = self.born.min(next.born);
+        self.id_changes += next.id_changes;
+        self.id_ascents += next.id_ascents;
+        self.inserted_second = self.inserted_second.min(next.inserted_second);
         self.only_adds &= next.only_adds;
         self.searched += next.searched;
         self.expired += next.expired;
@@ -117,7 +119,7 @@ impl Mark {
 
     /// The one command or transaction of a session that made the changes.
     pub fn command(&self) -> Option<(Writer, i64)> {
-        Some((self.writer, self.number?))
+        Some((self.writer, self.txn_number?))
     }
 
     /// The one transaction that made the changes.
@@ -126,7 +128,7 @@ impl Mark {
     }
 }
 
-/// The number and the time of some changes.
+/// The number and the time of some changes. The fields mean the same as in [`Mark`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Span {
     pub count: u64,
@@ -182,9 +184,9 @@ impl Span {
     }
 }
 
-/// About how many different documents some changes are about.
-pub(crate) fn documents<'a>(marks: impl IntoIterator<Item = &'a Mark>) -> u64 {
+/// Estimates how many different documents some marks have changed.
+pub(crate) fn distinct_documents<'a>(marks: impl IntoIterator<Item = &'a Mark>) -> u64 {
     let mut keys = BTreeSet::new();
     let new = marks.into_iter().filter(|mark| keys.insert(mark.key));
-    new.map(|mark| u64::from(mark.moves.max(1))).sum()
+    new.map(|mark| u64::from(mark.id_changes.max(1))).sum()
 }

@@ -1,4 +1,8 @@
 //! Finds few rules that select some changes of a history, and no others. Pure.
+//!
+//! If all changes of a kind in the set's time are wanted, one rule is enough, and a broader rule may cover several such kinds.
+//! Otherwise the wanted changes are told from the others by their value, session or time. For the marks `W W o W W`, that is
+//! either one rule for each run of `W`, or one rule for the whole time and an exception for `o`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +14,8 @@ use crate::activity::{Activity, Mark, MarkId, MarkIds, Span};
 use crate::kind::{Kind, OTHER_FIELDS};
 
 impl ChangeSet {
-    /// The set of exactly these changes; `None` if it needs too many rules. `mixed` has the series in which applications write too.
+    /// The set of exactly these changes; `None` if it needs too many rules. `mixed` has the series in which
+    /// applications write too.
     pub(crate) fn of(activity: &Activity<'_>, mark_ids: &MarkIds, mixed: &BTreeSet<usize>) -> Option<ChangeSet> {
         let time = activity.span(mark_ids);
         let has_others = |series: usize| {
@@ -20,12 +25,12 @@ impl ChangeSet {
 
         let mut rules = Vec::new();
         let mut whole_kinds = BTreeSet::new();
-        for own in Vec::from_iter(mark_ids.iter().copied()).chunk_by(|a, b| a.series == b.series) {
-            let kind = activity.kind(own[0]);
-            let is_mixed = mixed.contains(&own[0].series);
-            if is_mixed || has_others(own[0].series) || kind.fields == OTHER_FIELDS {
+        for same_kind in Vec::from_iter(mark_ids.iter().copied()).chunk_by(|a, b| a.series == b.series) {
+            let kind = activity.kind(same_kind[0]);
+            let is_mixed = mixed.contains(&same_kind[0].series);
+            if is_mixed || has_others(same_kind[0].series) || kind.fields == OTHER_FIELDS {
                 rules.extend(
-                    rules_for_series(activity, own)
+                    rules_for_series(activity, same_kind)
                         .into_iter()
                         .map(|rule| Rule { is_mixed, ..rule }),
                 );
@@ -33,7 +38,7 @@ impl ChangeSet {
                 whole_kinds.insert(kind);
             }
             if kind.fields == OTHER_FIELDS {
-                rules.extend(without_known_paths(activity, kind, mark_ids, &time));
+                rules.extend(exceptions_for_known_paths(activity, kind, mark_ids, &time));
             }
         }
 
@@ -44,6 +49,7 @@ impl ChangeSet {
         }
         rules.extend(rules_for_whole_kinds(whole_kinds, &other_kinds));
 
+        // A rule needs no bounds of its own if they are those of the whole set.
         for rule in &mut rules {
             let clamped = rule
                 .bounds
@@ -69,6 +75,7 @@ fn any_writer(kind: &Kind) -> Writer {
     if kind.has_session { Writer::Any } else { Writer::Without }
 }
 
+/// The rule for the changes of one kind and writer in the time of a span.
 fn rule(kind: &Kind, writer: Writer, span: &Span) -> Rule {
     let level = if kind.fields == OTHER_FIELDS {
         Level::Operation
@@ -90,23 +97,24 @@ fn exception(rule: Rule) -> Rule {
 
 /// The rules for some changes of one kind. They either name these changes, or select their whole time and except all others,
 /// whichever takes fewer rules.
-fn rules_for_series(activity: &Activity<'_>, own: &[MarkId]) -> Vec<Rule> {
-    let series = &activity.series[own[0].series];
-    let time = activity.span(own);
-    let is_own = |mark: usize| own.binary_search_by_key(&mark, |mark_id| mark_id.mark).is_ok();
-    let marks = Vec::from_iter(series.between(&time).map(|mark| (&series.marks[mark], is_own(mark))));
+fn rules_for_series(activity: &Activity<'_>, wanted: &[MarkId]) -> Vec<Rule> {
+    let series = &activity.series[wanted[0].series];
+    let time = activity.span(wanted);
+    let is_wanted = |mark: usize| wanted.binary_search_by_key(&mark, |mark_id| mark_id.mark).is_ok();
+    let marks = Vec::from_iter(series.between(&time).map(|mark| (&series.marks[mark], is_wanted(mark))));
 
     let mut by_exception = vec![rule(&series.kind, any_writer(&series.kind), &time)];
-    if marks.len() == own.len() {
+    if marks.len() == wanted.len() {
         return by_exception;
     }
 
-    let inverse = Vec::from_iter(marks.iter().map(|(mark, is_own)| (*mark, !is_own)));
+    let inverse = Vec::from_iter(marks.iter().map(|(mark, is_wanted)| (*mark, !is_wanted)));
     by_exception.extend(fewest_rules(&series.kind, &inverse).into_iter().map(exception));
     std::cmp::min_by_key(fewest_rules(&series.kind, &marks), by_exception, Vec::len)
 }
 
-/// The fewest rules that name the wanted ones among consecutive marks: by their value, their sessions or their times.
+/// The fewest rules that name the wanted ones among consecutive marks: by their value, their sessions or their times. Each mark
+/// comes with whether it is wanted.
 fn fewest_rules(kind: &Kind, marks: &[(&Mark, bool)]) -> Vec<Rule> {
     let wanted = || marks.iter().filter(|(_, is_wanted)| *is_wanted).map(|(mark, _)| *mark);
 
@@ -144,7 +152,7 @@ fn rules_for_ranges(kind: &Kind, writer: Writer, marks: &[(&Mark, bool)]) -> Vec
 }
 
 /// The rule for updates of unknown paths selects all updates of their collection, so those of known paths need exceptions.
-fn without_known_paths(activity: &Activity<'_>, unknown: &Kind, mark_ids: &MarkIds, time: &Span) -> Vec<Rule> {
+fn exceptions_for_known_paths(activity: &Activity<'_>, unknown: &Kind, mark_ids: &MarkIds, time: &Span) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (series, known) in activity.series.iter().enumerate() {
         if known.kind.is_sibling_of(unknown) && known.kind != *unknown {

@@ -49,20 +49,20 @@ impl NewRecords<'_> {
     /// The records of each key.
     pub fn by_key(&self) -> BTreeMap<DocumentKey, PartRecords> {
         let mut all = BTreeMap::<DocumentKey, PartRecords>::new();
-        for (number, (_, tables)) in self.0.iter().enumerate() {
+        for (part_index, (_, tables)) in self.0.iter().enumerate() {
             for (key, held) in tables.iter().flat_map(|table| Table::from(table, None)) {
                 let records = all.entry(DocumentKey(Bytes::copy_from_slice(key))).or_default();
-                records.0.push((number, held.to_record()));
+                records.0.push((part_index, held.to_record()));
             }
         }
         all
     }
 
-    /// The documents that have a key afterwards, given the one that had it before. A document has a place only if that is new.
+    /// The documents that have a key afterwards, given the one that had it before. Each has a capped order only if that is new.
     /// `None` if the records do not fit `before`, as when they update an orphan.
     pub fn apply(&self, before: Option<&Bytes>, records: &PartRecords) -> Option<Vec<(Bytes, CappedOrder)>> {
         let mut after = Vec::new();
-        for (number, (part, _)) in self.0.iter().enumerate() {
+        for (part_index, (part, _)) in self.0.iter().enumerate() {
             let mut state = match before {
                 Some(doc) if part.owns(doc).ok()? => Record::Document {
                     doc: doc.clone(),
@@ -71,7 +71,7 @@ impl NewRecords<'_> {
                 _ => Record::Deleted,
             };
 
-            for (_, record) in records.0.iter().filter(|(of, _)| *of == number) {
+            for (_, record) in records.0.iter().filter(|(index, _)| *index == part_index) {
                 if state == Record::Deleted && matches!(record, Record::Changes(_)) {
                     return None;
                 }

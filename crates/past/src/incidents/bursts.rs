@@ -18,7 +18,7 @@ use super::thresholds::{
     BATCH_PAUSE, BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, LARGE_CHANGE, MASS_CHANGE, SAMPLE_MIN,
     STATEMENT_GAP, is_nearly_all,
 };
-use crate::activity::{Mark, MarkId, Millis, PAUSE, Span, documents, millis};
+use crate::activity::{Mark, MarkId, Millis, PAUSE, Span, distinct_documents, millis};
 use crate::change_set::Writer;
 
 /// The log-likelihood ratio of the two rates from which a burst is distinct. Five changes at once reach it.
@@ -50,7 +50,7 @@ impl Precedents<'_> {
     /// The bursts of a series within the search, in order.
     pub fn bursts(&self, series_id: usize) -> Vec<Burst> {
         let activity = self.activity;
-        let mut mark_ids = activity.of_clients(series_id, 0..activity.series[series_id].marks.len());
+        let mut mark_ids = activity.client_mark_ids(series_id, 0..activity.series[series_id].marks.len());
         mark_ids.retain(|mark_id| activity.mark(*mark_id).first > activity.begin);
         let marks = self.marks(&mark_ids);
         let Some(first) = marks.first() else {
@@ -124,17 +124,17 @@ impl Precedents<'_> {
             return false;
         }
 
-        // The history is too short for a comparison. The changes count as traffic unless they look mechanical in three quarters of
-        // their seconds, and are at least an eighth of all changes of that time.
+        // The history is too short for a comparison. The changes count as traffic unless they look mechanical in three quarters
+        // of their seconds, and are at least an eighth of all changes of that time.
         let all_changes: u64 = (0..self.activity.series.len())
             .map(|other| self.count_during(other, &span))
             .sum();
         let is_insert = self.activity.series[series_id].kind.operation == Operation::Insert;
         let is_mechanical = |second: &[&Mark]| {
             // A customer's write amid those of a script breaks the order once.
-            let ascents: u64 = second.iter().map(|mark| u64::from(mark.ascents)).sum();
-            let moves: u64 = second.iter().map(|mark| u64::from(mark.moves)).sum();
-            let is_ordered_pass = !is_insert && is_nearly_all(ascents, moves);
+            let id_ascents: u64 = second.iter().map(|mark| u64::from(mark.id_ascents)).sum();
+            let id_changes: u64 = second.iter().map(|mark| u64::from(mark.id_changes)).sum();
+            let is_ordered_pass = !is_insert && is_nearly_all(id_ascents, id_changes);
             let is_mass_change = Span::of(second.iter().copied()).count >= MASS_CHANGE;
             is_ordered_pass || (is_mass_change && is_bulk(second))
         };
@@ -154,7 +154,7 @@ impl Precedents<'_> {
         let is_batch = |spurt: &[&Mark]| Span::of(spurt.iter().copied()).count > CHANGES_PER_REQUEST;
         let continues = |a: &&[&Mark], b: &&[&Mark]| {
             let is_same_work = a[a.len() - 1].value == b[0].value && (is_batch(a) || is_batch(b));
-            stall(a, b) <= BATCH_PAUSE && (b[0].ascents > 0 || is_same_work)
+            stall(a, b) <= BATCH_PAUSE && (b[0].id_ascents > 0 || is_same_work)
         };
 
         let mut found = Vec::new();
@@ -168,8 +168,10 @@ impl Precedents<'_> {
             if span.count < LARGE_CHANGE || span.duration() <= PAUSE || spurts.len() < SAMPLE_MIN {
                 continue;
             }
-            let is_one_pass = is_nearly_all(documents(scan_marks.iter().copied()), span.count)
-                && scan_marks.iter().all(|mark| mark.born <= span.first.seconds());
+            let is_one_pass = is_nearly_all(distinct_documents(scan_marks.iter().copied()), span.count)
+                && scan_marks
+                    .iter()
+                    .all(|mark| mark.inserted_second <= span.first.seconds());
 
             // A job that takes a batch now and then looks the same, but has been running since the history began.
             let stalls = spurts.windows(2).map(|pair| stall(pair[0], pair[1]));
@@ -198,7 +200,7 @@ impl Precedents<'_> {
             let is_unbroken = session_marks
                 .windows(2)
                 .all(|pair| pair[1].begin - pair[0].end <= PAUSE);
-            let changed = documents(session_marks.iter().copied());
+            let changed = distinct_documents(session_marks.iter().copied());
             // A worker of the application is among the first writers of the series, or changes a document more than once.
             let is_newcomer = indexes[0] >= SAMPLE_MIN && changed >= session_marks.len() as u64;
             if is_unbroken
@@ -218,8 +220,8 @@ impl Precedents<'_> {
 /// Whether more than a third of the changes return to an earlier document. An application does that, while a script changes each
 /// document once.
 fn revisits_documents(marks: &[&Mark]) -> bool {
-    let visits: u64 = marks.iter().map(|mark| u64::from(mark.moves)).sum();
-    3 * documents(marks.iter().copied()) < 2 * visits
+    let visits: u64 = marks.iter().map(|mark| u64::from(mark.id_changes)).sum();
+    3 * distinct_documents(marks.iter().copied()) < 2 * visits
 }
 
 /// Splits some marks into the segments that the rate of a burst explains best. `usual_gap` is the time between ordinary changes.
@@ -282,13 +284,13 @@ pub(super) fn is_one_spurt(mark: &Mark, next: &Mark) -> bool {
 
 /// Whether changes follow the order of `_id`, as a scan of a collection mostly does.
 pub(super) fn is_in_id_order(marks: &[&Mark]) -> bool {
-    let ascents: u64 = marks.iter().map(|mark| u64::from(mark.ascents)).sum();
+    let id_ascents: u64 = marks.iter().map(|mark| u64::from(mark.id_ascents)).sum();
     // The first change of a scan need not ascend.
-    is_nearly_all(ascents + 1, Span::of(marks.iter().copied()).count)
+    is_nearly_all(id_ascents + 1, Span::of(marks.iter().copied()).count)
 }
 
-/// Whether changes come at even intervals, as those of a loop do. Among the intervals of independent requests, the quartiles differ
-/// fivefold.
+/// Whether changes come at even intervals, as those of a loop do. Among the intervals of independent requests, the quartiles
+/// differ fivefold.
 pub(super) fn is_evenly_paced(marks: &[&Mark]) -> bool {
     let mut gaps = Vec::from_iter(marks.windows(2).map(|pair| pair[1].begin - pair[0].end));
     gaps.sort_unstable();
@@ -301,7 +303,7 @@ pub(super) fn is_bulk(marks: &[&Mark]) -> bool {
         Some(command) => b.command() == Some(command),
         None => {
             // A busy server stalls a statement, which then still logs batches, or one value in the order of `_id`.
-            let repeats_value_in_order = a.value != 0 && a.value == b.value && b.ascents > 0;
+            let repeats_value_in_order = a.value != 0 && a.value == b.value && b.id_ascents > 0;
             let max_gap = if a.count > 1 || repeats_value_in_order {
                 STATEMENT_GAP
             } else {

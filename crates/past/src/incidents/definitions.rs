@@ -1,7 +1,7 @@
 //! Finds the suspects among the changes of definitions: of collections, indexes, views and accounts. Pure.
 //!
-//! One such change is enough for an incident, unless a job makes it regularly. A job shows by repeating an operation on names that
-//! differ only in their digits, such as the hourly drop of `report_09`, `report_10` and `report_11`.
+//! One such change is enough for an incident, unless a job makes it regularly. A job shows by repeating an operation on names
+//! that differ only in their digits, such as the hourly drop of `report_09`, `report_10` and `report_11`.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ impl<'a> Precedents<'a> {
         let activity = self.activity;
         let mut similar_changes = BTreeMap::<_, Vec<MarkId>>::new();
         for (series_id, series) in activity.series.iter().enumerate() {
-            if !series.kind.is_of_data() {
+            if !series.kind.changes_documents() {
                 let name = series.kind.namespace.to_string().replace(char::is_numeric, "");
                 let mark_ids = similar_changes.entry((name, series.kind.operation)).or_default();
-                mark_ids.extend(activity.of_clients(series_id, 0..series.marks.len()));
+                mark_ids.extend(activity.client_mark_ids(series_id, 0..series.marks.len()));
             }
         }
 

@@ -20,7 +20,7 @@ use super::sets::connected_sets;
 use super::steps::Tie;
 use super::suspects::Suspect;
 use super::thresholds::{MARGIN, SAMPLE_MIN, TTL_DELAY, is_nearly_all};
-use crate::activity::{MarkId, MarkIds, Millis, PAUSE, Span, documents, millis};
+use crate::activity::{MarkId, MarkIds, Millis, PAUSE, Span, distinct_documents, millis};
 use crate::change_set::Writer;
 use crate::kind::are_related;
 
@@ -138,7 +138,7 @@ impl<'a> Precedents<'a> {
             .iter()
             .all(|suspect| suspect.harm == Some(Harm::Destruction));
         let max_gap = if are_grave { PAUSE } else { MARGIN };
-        let is_repetition = earlier.kind == later.kind && earlier.kind.is_of_data();
+        let is_repetition = earlier.kind == later.kind && earlier.kind.changes_documents();
         if earlier.span.gap(&later.span) > max_gap || is_repetition {
             return false;
         }
@@ -208,8 +208,9 @@ impl<'a> Precedents<'a> {
             suspect.is_bulk || is_surely_free()
         };
         // Many sorts of requests share a counter or a lock, while the subject of a loop has one change for each document.
-        let repeats_documents =
-            |suspect: &Suspect<'_>| 2 * documents(self.activity.marks(&suspect.mark_ids)) <= suspect.span.count;
+        let repeats_documents = |suspect: &Suspect<'_>| {
+            2 * distinct_documents(self.activity.marks(&suspect.mark_ids)) <= suspect.span.count
+        };
 
         let mut all = Vec::from_iter(suspects);
         all.sort_by_cached_key(|suspect| (!is_clear(suspect), repeats_documents(suspect), suspect.span.count));
@@ -316,7 +317,7 @@ impl<'a> Precedents<'a> {
                     .transaction()
                     .is_some_and(|id| transactions.contains(&id))
             };
-            selected.extend(activity.of_clients(series_id, series.between(&time).filter(is_tied)));
+            selected.extend(activity.client_mark_ids(series_id, series.between(&time).filter(is_tied)));
         }
         selected
     }
@@ -329,7 +330,9 @@ impl<'a> Precedents<'a> {
         let mut others = self.changes_during(window);
         others.retain(|series_id, mark_ids| {
             mark_ids.retain(|mark_id| activity.is_uncut(activity.mark(*mark_id).first, window.first));
-            !mark_ids.is_empty() && !member_series.contains(series_id) && activity.series[*series_id].kind.is_of_data()
+            !mark_ids.is_empty()
+                && !member_series.contains(series_id)
+                && activity.series[*series_id].kind.changes_documents()
         });
         others.into_values().collect()
     }
@@ -412,7 +415,7 @@ impl<'a> Precedents<'a> {
         for (series_id, series) in activity.series.iter().enumerate() {
             if series.kind.operation == Operation::Rename {
                 let replacing = (0..series.marks.len()).filter(|mark| drops.contains(&series.marks[*mark].first));
-                found.extend(activity.of_clients(series_id, replacing));
+                found.extend(activity.client_mark_ids(series_id, replacing));
             }
         }
 
@@ -434,7 +437,7 @@ impl<'a> Precedents<'a> {
         let activity = self.activity;
         let mut found = BTreeMap::new();
         for (series_id, series) in activity.series.iter().enumerate() {
-            let mut mark_ids = activity.of_clients(series_id, series.during(time));
+            let mut mark_ids = activity.client_mark_ids(series_id, series.during(time));
             mark_ids.retain(|mark_id| activity.mark(*mark_id).first > activity.since);
             let Some(last) = mark_ids.last().map(|mark_id| activity.mark(*mark_id).last) else {
                 continue;

@@ -10,7 +10,7 @@ use super::bursts::{is_bulk, is_evenly_paced, is_in_id_order};
 use super::precedent::Precedents;
 use super::suspects::Suspect;
 use super::thresholds::{BULK_GAP, LARGE_CHANGE, MARGIN, MASS_CHANGE, is_nearly_all};
-use crate::activity::{Mark, Millis, PAUSE, Series, Span, documents};
+use crate::activity::{Mark, Millis, PAUSE, Series, Span, distinct_documents};
 use crate::change_set::Writer;
 use crate::kind::WHOLE;
 
@@ -45,7 +45,7 @@ impl Precedents<'_> {
     /// Assesses a suspect that changed documents.
     pub fn assess(&self, suspect: &Suspect<'_>) -> Assessment {
         let marks = self.marks(&suspect.mark_ids);
-        let changed = documents(marks.iter().copied());
+        let changed = distinct_documents(marks.iter().copied());
         if changed < 2 || is_queue(&self.activity.series[suspect.mark_ids[0].series], &marks) {
             return Assessment::Harmless;
         }
@@ -140,7 +140,7 @@ pub(crate) fn is_queue(series: &Series, marks: &[&Mark]) -> bool {
         Operation::Delete | Operation::Update => QUEUE_DELAY,
         _ => return false,
     };
-    let has_new_documents = |mark: &&Mark| Millis::from(mark.born) * 1000 + max_age >= span.begin;
+    let has_new_documents = |mark: &&Mark| Millis::from(mark.inserted_second) * 1000 + max_age >= span.begin;
     let new_documents = Span::of(marks.iter().copied().filter(has_new_documents)).count;
 
     // A worker without a session deletes like a slow statement, but waits for each reply. Waits between updates say nothing: a

@@ -1,7 +1,8 @@
 //! Judges changes by the past of their own kind. This is the one definition of *rare* and *usual*. Pure.
 //!
 //! Most questions come down to `busy_windows`: how often has the series had this many changes in this short a time? For example,
-//! 90 deletions in two seconds are usual if three earlier windows of two seconds had 30 each, or if one did exactly an hour before.
+//! 90 deletions in two seconds are usual if three earlier windows of two seconds had 30 each, or if one did exactly an
+//! hour before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,7 +82,7 @@ impl<'a> Precedents<'a> {
         let mut shapes = BTreeMap::new();
         let mut first_uses = BTreeMap::<Writer, BTreeMap<usize, Millis>>::new();
         for (series_id, series) in activity.series.iter().enumerate() {
-            let mut mark_ids = activity.of_clients(series_id, 0..series.marks.len());
+            let mut mark_ids = activity.client_mark_ids(series_id, 0..series.marks.len());
             for mark in activity.marks(&mark_ids).filter(|mark| mark.first > activity.begin) {
                 active_time.insert(millis(mark.first), 0);
                 first_uses

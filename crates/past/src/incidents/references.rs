@@ -123,8 +123,8 @@ impl Precedents<'_> {
 }
 
 impl RelativeSearch<'_> {
-    /// The candidates, all of one kind, that certainly belong. It tries the relatives in the whole window, and then only those right
-    /// beside their members. Plausible relatives are added to `doubtful` in any case.
+    /// The candidates, all of one kind, that certainly belong. It tries the relatives in the whole window, and then only those
+    /// right beside their members. Plausible relatives are added to `doubtful` in any case.
     fn certain_relatives(&self, candidates: &[MarkId], doubtful: &mut MarkIds) -> Vec<MarkId> {
         let activity = self.precedents.activity;
         let is_insert = activity.kind(candidates[0]).operation == Operation::Insert;
@@ -201,7 +201,7 @@ impl RelativeSearch<'_> {
             end: self.window.begin - 1,
             ..self.window
         };
-        let earlier = activity.of_clients(series_id, activity.series[series_id].during(&just_before));
+        let earlier = activity.client_mark_ids(series_id, activity.series[series_id].during(&just_before));
         let earlier_relatives = self.relatives(&earlier, self.window.duration() + PAUSE);
         if POPULAR_ONE_IN * earlier_relatives.len() > relatives.len() {
             return false;

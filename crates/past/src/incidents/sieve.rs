@@ -1,7 +1,7 @@
 //! Separates the changes of a burst from the ordinary traffic of the same time. Pure.
 //!
-//! Say that a script sets `status` to "void" in 500 orders, while customers set it to "paid" in 3 others. All 503 changes are of one
-//! kind and form one segment. The 3 differ in their session and in their value, and either is enough to take them out.
+//! Say that a script sets `status` to "void" in 500 orders, while customers set it to "paid" in 3 others. All 503 changes are of
+//! one kind and form one segment. The 3 differ in their session and in their value, and either is enough to take them out.
 //!
 //! Each `keep_by_…` method tries one such criterion, the most reliable first. None may remove much more than traffic can have
 //! written. Changes that are removed without certainty are recorded in [`Burst::doubtful`].
@@ -52,8 +52,8 @@ impl Precedents<'_> {
         sieve.keep_by_pace();
         sieve.keep_by_session();
 
-        // The burst is blurred if too much traffic probably remains in it. Some ordinary writes to the same paths are tolerated, but
-        // no replacement with unknown paths, which can stand for any edit.
+        // The burst is blurred if too much traffic probably remains in it. Some ordinary writes to the same paths are tolerated,
+        // but no replacement with unknown paths, which can stand for any edit.
         let tolerated = if are_paths_known {
             MASS_CHANGE.max(burst.span.count / 10)
         } else {
@@ -169,8 +169,8 @@ impl Sieve<'_> {
         CHANGES_PER_REQUEST + (2.0 * self.expected_traffic()) as u64
     }
 
-    /// Keeps the replacements whose changed paths are too frequent to be traffic. Replacements are of one kind whatever they change.
-    /// Returns whether the paths of the remaining changes are known to be the burst's.
+    /// Keeps the replacements whose changed paths are too frequent to be traffic. Replacements are of one kind whatever they
+    /// change. Returns whether the paths of the remaining changes are known to be the burst's.
     fn keep_by_paths(&mut self) -> bool {
         let expected = self.expected_traffic();
         let lacks_traffic = || expected < NEGLIGIBLE_WRITES && !self.is_of_unknown_application();
@@ -223,8 +223,8 @@ impl Sieve<'_> {
         is_identified
     }
 
-    /// Keeps the changes for which `value_of` gives the hash that most of them have, or 0, which means unknown. That identifies the
-    /// burst only if the traffic is known never to write this value.
+    /// Keeps the changes for which `value_of` gives the hash that most of them have, or 0, which means unknown. That identifies
+    /// the burst only if the traffic is known never to write this value.
     fn keep_by_majority(&mut self, value_of: impl Fn(&Mark) -> u32) -> bool {
         let counts = self.counts(&value_of);
         let Some((&value, &count)) = counts.iter().max_by_key(|(_, count)| **count) else {
@@ -302,9 +302,9 @@ impl Sieve<'_> {
         let gap = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end;
         let marks = self.precedents.marks(kept);
         let is_ordered = is_in_id_order(&marks);
-        let descents: u32 = marks.iter().skip(1).map(|mark| mark.count - mark.ascents).sum();
+        let descents: u32 = marks.iter().skip(1).map(|mark| mark.count - mark.id_ascents).sum();
         let is_out_of_step = |a: &MarkId, b: &MarkId| {
-            let is_out_of_order = is_ordered && activity.mark(*b).ascents == 0;
+            let is_out_of_order = is_ordered && activity.mark(*b).id_ascents == 0;
             let breaks_order =
                 is_out_of_order && (u64::from(descents) <= CHANGES_PER_REQUEST || gap(a, b) > REQUEST_GAP);
             gap(a, b) > STATEMENT_GAP.max(2 * pace) || breaks_order

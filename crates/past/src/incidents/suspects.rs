@@ -48,7 +48,8 @@ pub(super) struct Suspect<'a> {
     pub writers: BTreeSet<Writer>,
     /// Whether statements or bulk writes made the changes.
     pub is_bulk: bool,
-    /// The highest `born` of its marks: the second in which its newest documents were inserted, or 0 if that is unknown.
+    /// The highest `inserted_second` of its marks: the second in which its newest documents were inserted, or 0 if that
+    /// is unknown.
     pub newest_insert_second: u32,
     /// `None` if it starts no incident, and can only be a part of one.
     pub harm: Option<Harm>,
@@ -103,8 +104,8 @@ impl<'a> Precedents<'a> {
             kind,
             span: self.activity.span(&mark_ids),
             writers: marks.iter().map(|mark| mark.writer).collect(),
-            is_bulk: !kind.is_of_data() || is_bulk(&marks),
-            newest_insert_second: marks.iter().map(|mark| mark.born).max().unwrap_or_default(),
+            is_bulk: !kind.changes_documents() || is_bulk(&marks),
+            newest_insert_second: marks.iter().map(|mark| mark.inserted_second).max().unwrap_or_default(),
             harm: None,
             mark_ids,
             doubtful,
@@ -155,8 +156,8 @@ impl<'a> Precedents<'a> {
         groups
     }
 
-    /// Whether `burst` continues the work of `batches`. It is compared with the history before the first of them, since they would
-    /// make it look usual.
+    /// Whether `burst` continues the work of `batches`. It is compared with the history before the first of them, since they
+    /// would make it look usual.
     fn is_next_batch(&self, series_id: usize, batches: &[&Burst], burst: &Burst) -> bool {
         let last = &batches[batches.len() - 1].span;
         last.gap(&burst.span) <= BATCH_PAUSE

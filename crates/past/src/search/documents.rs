@@ -1,4 +1,5 @@
-//! The steps of a search that need documents. The oplog has no old values, so each follows the documents from where a stretch begins.
+//! The steps of a search that need documents. The oplog has no old values, so each follows the documents from where a
+//! stretch begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,13 @@ use headwater_protocol::past::{DocumentDiff, Operation};
 
 use super::Search;
 use crate::activity::{Activity, Finding};
-use crate::backup::numbered;
+use crate::backup::all_stretches;
 use crate::dataset::ByKey;
 use crate::journal::{Followed, Histories, Journal, Step};
 use crate::json;
 use crate::kind::Kind;
 use crate::replay::Interest;
-use crate::selector::is_of_users;
+use crate::selector::concerns_user_data;
 use crate::stretches::Stretch;
 
 impl Search<'_> {
@@ -31,6 +32,7 @@ impl Search<'_> {
     ) -> Result<Option<DocumentDiff>, RequestError> {
         let everything = Interest::everything();
         let mut followed = Followed::new();
+        // The replay is repeated until the journal has followed every renamed collection from the start.
         let histories = loop {
             let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
                 return Ok(None);
@@ -58,7 +60,7 @@ impl Search<'_> {
             let states = [&change.before.document, change.after];
             if self.selector.matches(states)? {
                 example.get_or_insert_with(|| json::example(&change.kind.namespace, states));
-                activity.amend(&change.kind, change.step.at, Finding::Searched);
+                activity.add_finding(&change.kind, change.step.at, Finding::Searched);
             }
             Ok(())
         })
@@ -95,13 +97,13 @@ impl Search<'_> {
             if !event.operation.is_of_document() {
                 rules.insert((event.collection, event.at), replay.expiry(event.collection));
             }
-            let is_candidate = event.may_be_of_server();
+            let is_candidate = event.may_be_automatic_deletion();
             journal.add(event, 0, is_candidate).await?;
         }
 
         self.visit_candidates(member, stretch, &journal.finish(), |change| {
             if let Some(finding) = expiry_of(change, &rules) {
-                activity.amend(&change.kind, change.step.at, finding);
+                activity.add_finding(&change.kind, change.step.at, finding);
             }
             Ok(())
         })
@@ -111,14 +113,15 @@ impl Search<'_> {
     /// Reads the documents of the changes between two positions: the first ones of each collection, while there is `room`.
     pub(super) async fn add_documents(
         &self,
-        [since, until]: [Ts; 2],
+        since: Ts,
+        until: Ts,
         room: &mut usize,
         activity: &mut Activity<'_>,
     ) -> Result<(), RequestError> {
         let everything = Interest::everything();
         let window = self.backup.stretches(since, until).await?;
 
-        for (member, stretch) in numbered(&window) {
+        for (member, stretch) in all_stretches(&window) {
             let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
                 continue;
             };
@@ -132,7 +135,11 @@ impl Search<'_> {
                 let count = counts.entry(event.collection).or_default();
                 // One mass change must leave room for its relatives.
                 let has_room = *count < limits::INCIDENT_DOCUMENTS_MAX / 4;
-                if has_room && event.operation.is_of_document() && is_of_users(&event) && !replay.excludes(&event) {
+                if has_room
+                    && event.operation.is_of_document()
+                    && concerns_user_data(&event)
+                    && !replay.excludes(&event)
+                {
                     *count += 1;
                     *room -= 1;
                     let is_candidate = !event.is_migration;
@@ -151,6 +158,8 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Takes each document from the start of a stretch through its changes, and calls `visit` for each change that is a
+    /// candidate.
     async fn visit_candidates(
         &self,
         member: usize,
@@ -230,7 +239,8 @@ struct Candidate<'a> {
     after: &'a Option<Bytes>,
 }
 
-/// Whether a deleted document was due, and would have been with its earlier dates and rules too.
+/// Explains a deletion by a TTL index; `None` if the document was not due. It is ordinary expiry only if the document would
+/// have been due with its earlier dates and rules too.
 fn expiry_of(deletion: &Candidate<'_>, rules: &Rules) -> Option<Finding> {
     let now = deletion.step.at;
     let is_due = |version: &Version, rule_at: Ts| {

@@ -23,7 +23,7 @@ use crate::live::LiveDatabase;
 use crate::writer::plan::Write;
 use crate::writer::{Outcome, Purpose, Session};
 
-/// The writes that a run meets are at most this much newer than its plan.
+/// A run is assumed to end within this time of its plan. That bounds the time stamps of the writes that it merges.
 const RUN_SECONDS: u32 = 86_400;
 
 impl UndoPlan {
@@ -44,16 +44,16 @@ impl UndoPlan {
             .values()
             .flatten()
             .filter(|fate| !holds_views(&fate.name));
-        let mut is_known = false;
+        let mut is_source_confirmed = false;
         for fate in fates.collect::<Vec<_>>() {
             let name = fate.known_as.as_ref().unwrap_or(&fate.name);
             let uuid = live.uuid(name).await?;
             if uuid.as_ref() != self.uuids.get(name) {
                 return wrong_server(&name.to_string());
             }
-            is_known |= uuid.is_some();
+            is_source_confirmed |= uuid.is_some();
         }
-        if is_known {
+        if is_source_confirmed {
             return Ok(());
         }
 
@@ -127,7 +127,7 @@ impl UndoPlan {
                         .definitions
                         .retain(|planned| *planned != action.to_string());
                     let conflict = Conflict::new(ConflictKind::Rejected, error.message);
-                    out.send(PastLine::Conflict(conflict.about(action.namespace(), None)))
+                    out.send(PastLine::Conflict(conflict.into_report(action.namespace(), None)))
                         .await?;
                 }
                 outcome => outcome?,
@@ -227,7 +227,7 @@ impl Purpose for Undoing<'_> {
         self.view.write -= 1;
         self.view.conflicts += 1;
         self.out
-            .send(PastLine::Conflict(conflict.about(name, Some(write.document()))))
+            .send(PastLine::Conflict(conflict.into_report(name, Some(write.document()))))
             .await
     }
 

@@ -5,6 +5,9 @@
 //!
 //! Applications write to names. So a collection that they have written to since its rename keeps its new name. Its old name is
 //! filled again as after a drop, and it continues the history of the collection that it replaced.
+//!
+//! For example, `shop.orders` (UUID A) is dropped, and the next insert creates it again (UUID B). The plan files the changes of B
+//! under A, gives A a [`Fate`] that writes to `shop.orders`, gives B none, and builds the indexes of A at the end.
 
 mod renames;
 
@@ -27,7 +30,7 @@ use headwater_protocol::past::Operation;
 
 use super::{Survey, holds_views};
 use crate::dataset::Dataset;
-use crate::journal::{Continuation, Followed, Histories, named};
+use crate::journal::{Continuation, Followed, Histories, patterns_for};
 use crate::replay::Event;
 
 /// A command for the source.
@@ -130,7 +133,7 @@ impl CatalogPlan {
             },
             history,
             survey,
-            staying: BTreeMap::new(),
+            kept_renames: BTreeMap::new(),
             start,
             end,
             at_end: end.names_by_uuid(),
@@ -155,7 +158,7 @@ impl CatalogPlan {
 
     /// The existing collections that get documents.
     pub fn names(&self) -> Result<Namespaces, RequestError> {
-        named(self.fates.values().flatten().flat_map(|fate| &fate.known_as))
+        patterns_for(self.fates.values().flatten().flat_map(|fate| &fate.known_as))
     }
 }
 
@@ -165,7 +168,7 @@ struct Planner<'a> {
     history: Vec<&'a (Event, bool)>,
     survey: &'a Survey<'a>,
     /// The selected renames whose collections keep their new names.
-    staying: BTreeMap<CollectionUuid, &'a Event>,
+    kept_renames: BTreeMap<CollectionUuid, &'a Event>,
     start: &'a Dataset,
     end: &'a Dataset,
     /// The names at the end of the backup.
@@ -191,7 +194,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a collection was created under a name after a position.
-    fn is_new(&self, uuid: CollectionUuid, name: &Namespace, after: Ts) -> bool {
+    fn was_created_as(&self, uuid: CollectionUuid, name: &Namespace, after: Ts) -> bool {
         self.creation(uuid)
             .is_some_and(|(event, _)| event.namespace == *name && event.at > after)
     }
@@ -215,7 +218,7 @@ impl<'a> Planner<'a> {
         }))
     }
 
-    fn conflict(&mut self, name: &Namespace, detail: String) {
+    fn add_conflict(&mut self, name: &Namespace, detail: String) {
         let conflict = match name.encrypted_owner() {
             // Advice to drop or rename a state collection would damage its owner.
             Some(owner) => (owner, format!("{ENCRYPTED}; {}", self.restore_advice(name))),
@@ -248,14 +251,14 @@ impl<'a> Planner<'a> {
             }
         }
 
-        for (uuid, event) in &self.staying {
+        for (uuid, event) in &self.kept_renames {
             self.plan.fates.insert(*uuid, None);
             let ignored = Continuation {
                 of: None,
                 after: event.at,
             };
             self.plan.followed.insert(*uuid, ignored);
-            if !event.is_of_temporary() {
+            if !event.changes_temporary_collection() {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
@@ -278,27 +281,28 @@ impl<'a> Planner<'a> {
         let successors: Vec<_> = drops[1..].iter().map(|event| event.collection).chain(holder).collect();
         let arrival = |uuid: &CollectionUuid| {
             let rename = self
-                .staying
+                .kept_renames
                 .get(uuid)
                 .filter(|event| event.renamed_to.as_ref() == Some(name));
             rename.map(|event| event.at)
         };
         let arrivals: Vec<_> = successors.iter().map(arrival).collect();
 
-        let is_new = |uuid: &CollectionUuid| self.is_new(*uuid, name, drops[0].at) || arrival(uuid).is_some();
+        let is_successor =
+            |uuid: &CollectionUuid| self.was_created_as(*uuid, name, drops[0].at) || arrival(uuid).is_some();
         let name_at_start = self.start.names_by_uuid().get(&uuid).copied();
         let was_sharded =
             self.survey.sharded.contains(&uuid) || name_at_start.is_some_and(|name| self.start.chunks(name).is_some());
         let obstacle = match &present {
             _ if was_sharded => Some("it was sharded"),
-            _ if !successors.iter().all(is_new) => Some("another collection was renamed to its name"),
+            _ if !successors.iter().all(is_successor) => Some("another collection was renamed to its name"),
             // The tags of its documents fit only the state collections that it had.
             _ if is_encrypted(old) || present.as_ref().is_some_and(is_encrypted) => Some(ENCRYPTED),
-            Some(present) => unwritable(present),
+            Some(present) => write_obstacle(present),
             _ => None,
         };
-        if let Some(obstacle) = unwritable(old).or(obstacle) {
-            self.conflict(name, format!("{obstacle}; {}", self.restore_advice(name)));
+        if let Some(obstacle) = write_obstacle(old).or(obstacle) {
+            self.add_conflict(name, format!("{obstacle}; {}", self.restore_advice(name)));
             return Ok(());
         }
 
@@ -320,7 +324,7 @@ impl<'a> Planner<'a> {
             let is_own = |index: &&Document| old.indexes.iter().any(|own| name_of(own) == name_of(index));
             if arrivals.iter().any(Option::is_some) {
                 for index in present.indexes.iter().filter(|index| !is_own(index)) {
-                    self.keep_index(name, &name_of(index));
+                    self.report_surplus_index(name, &name_of(index));
                 }
             }
         }
@@ -359,13 +363,8 @@ impl<'a> Planner<'a> {
         let indexes = vec![index.clone()];
         match collection.indexes.iter().find(|other| name_of(other) == name) {
             _ if name == "_id_" || index.contains_key("clustered") => {}
-            Some(other)
-                if differ(
-                    (&collection.options, std::slice::from_ref(other)),
-                    (&collection.options, &indexes),
-                ) =>
-            {
-                self.conflict(
+            Some(other) if indexes_differ(&collection.options, std::slice::from_ref(other), &indexes) => {
+                self.add_conflict(
                     &collection.namespace,
                     format!("another index has the name {name}; drop it, and run the undo again"),
                 );
@@ -383,18 +382,19 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn keep_index(&mut self, name: &Namespace, index: &str) {
+    fn report_surplus_index(&mut self, name: &Namespace, index: &str) {
         let handle = in_mongosh(name);
         let index = serde_json::Value::from(index);
-        self.conflict(
+        self.add_conflict(
             name,
             format!("an undo does not drop indexes; run {handle}.dropIndex({index})"),
         );
     }
 
-    /// Leaves other options to a person, since `collMod` needs more than the role `readWrite`.
+    /// Reports options that differ as a conflict. The undo does not change them, since `collMod` needs more than the
+    /// role `readWrite`.
     fn compare_options(&mut self, old: &PointInTimeCollection, present: &PointInTimeCollection) {
-        if !differ((&old.options, &[]), (&present.options, &[])) {
+        if !options_differ(&old.options, &present.options) {
             return;
         }
 
@@ -406,7 +406,7 @@ impl<'a> Planner<'a> {
             Document::from_iter(others.filter(|(option, _)| !validation.contains_key(option)))
         });
 
-        let detail = if differ((&old_others, &[]), (&present_others, &[])) {
+        let detail = if options_differ(&old_others, &present_others) {
             format!(
                 "its options were {options}, and differ now; run collMod manually, or {}",
                 self.restore_advice(name)
@@ -426,11 +426,12 @@ impl<'a> Planner<'a> {
                 "its validator differs; run collMod: db.getSiblingDB({db}).runCommand(EJSON.deserialize({command}))"
             )
         };
-        self.conflict(name, detail);
+        self.add_conflict(name, detail);
     }
 
-    /// The collections that continue one whose drops are not selected, if earlier runs took back each of these drops.
-    fn brought_back(&self, uuid: CollectionUuid) -> Option<Vec<(Ts, CollectionUuid)>> {
+    /// Each drop of a collection, with the collection that was then created under its name. Returns `None` unless earlier runs
+    /// took back all of these drops.
+    fn successors_after_undone_drops(&self, uuid: CollectionUuid) -> Option<Vec<(Ts, CollectionUuid)>> {
         let mut chain = Vec::new();
         let mut last = uuid;
         let events = || self.history.iter().map(|(event, _)| event);
@@ -450,7 +451,8 @@ impl<'a> Planner<'a> {
         let at_start = self.start.names_by_uuid();
         for (uuid, trail) in &histories.trails {
             let first = &trail.names[0];
-            if is_copy_of_resharding(first) || !at_start.contains_key(uuid) && self.creation(*uuid).is_none() {
+            let has_unknown_origin = !at_start.contains_key(uuid) && self.creation(*uuid).is_none();
+            if is_copy_of_resharding(first) || has_unknown_origin {
                 let message = format!(
                     "{first} was resharded or moved after --since, so its changes cannot be followed; choose a later --since"
                 );
@@ -460,7 +462,7 @@ impl<'a> Planner<'a> {
                 continue;
             }
 
-            let chain = self.brought_back(*uuid).unwrap_or_default();
+            let chain = self.successors_after_undone_drops(*uuid).unwrap_or_default();
             for (_, successor) in &chain {
                 self.plan.followed.insert(*successor, Continuation::always(*uuid));
                 self.plan.fates.insert(*successor, None);
@@ -471,7 +473,7 @@ impl<'a> Planner<'a> {
             let obstacle = match &present {
                 None => Some("it was dropped, replaced or resharded later"),
                 Some(present) if is_encrypted(present) && holder != *uuid => Some(ENCRYPTED),
-                Some(present) => unwritable(present),
+                Some(present) => write_obstacle(present),
             };
             let fate = Fate {
                 expiry: present.as_ref().map(expiry_of).unwrap_or_default(),
@@ -506,9 +508,9 @@ impl<'a> Planner<'a> {
             let name = &fate.name;
             let indexes = event.redefined().map_or(&[][..], |redefined| &redefined.indexes);
             let present = self.present(event.collection)?;
-            let is_staying = self.staying.contains_key(&event.collection);
+            let is_staying = self.kept_renames.contains_key(&event.collection);
             let (Some(present), false) = (present, is_staying) else {
-                self.conflict(
+                self.add_conflict(
                     name,
                     format!(
                         "its definition was changed before its drop; {}",
@@ -518,33 +520,33 @@ impl<'a> Planner<'a> {
                 continue;
             };
 
-            let named = |index: &&Document| indexes.contains(&name_of(index));
+            let is_affected = |index: &&Document| indexes.contains(&name_of(index));
             match (event.operation, fate.obstacle) {
                 (Create, _) if holds_views(name) => {}
-                (Create, _) => self.conflict(
+                (Create, _) => self.add_conflict(
                     name,
                     format!("an undo does not drop collections; run {}.drop()", in_mongosh(name)),
                 ),
-                (DropIndex, Some(obstacle)) if !present.is_capped() => self.conflict(name, obstacle),
+                (DropIndex, Some(obstacle)) if !present.is_capped() => self.add_conflict(name, obstacle),
                 (DropIndex, _) => {
-                    for index in definition_before(event)?.indexes.iter().filter(named) {
+                    for index in definition_before(event)?.indexes.iter().filter(is_affected) {
                         self.plan_index(&present, index);
                         dropped.push((event.collection, name_of(index)));
                     }
                 }
                 (CreateIndex, _) => {
-                    let created = present.indexes.iter().filter(named).map(name_of);
+                    let created = present.indexes.iter().filter(is_affected).map(name_of);
                     for index in created.filter(|index| !dropped.contains(&(event.collection, index.clone()))) {
-                        self.keep_index(name, &index);
+                        self.report_surplus_index(name, &index);
                     }
                 }
                 _ => {
                     let old = definition_before(event)?;
                     self.compare_options(old, &present);
-                    if differ((&old.options, &old.indexes), (&old.options, &present.indexes)) {
+                    if indexes_differ(&old.options, &old.indexes, &present.indexes) {
                         let changed = old.indexes.iter().filter(|index| !present.indexes.contains(index));
                         let changed = Bson::from(Vec::from_iter(changed));
-                        self.conflict(
+                        self.add_conflict(
                             name,
                             format!("run collMod manually; the changed indexes were {changed}"),
                         );
@@ -571,22 +573,30 @@ fn name_of(index: &Document) -> String {
     index.get("name").map(definitions::shown).unwrap_or_default()
 }
 
-fn encoded(definition: &Document) -> Vec<u8> {
+fn to_bson(definition: &Document) -> Vec<u8> {
     definitions::encode(definition).unwrap_or_default().into_bytes()
 }
 
 fn expiry_of(collection: &PointInTimeCollection) -> Expiry {
-    let indexes = Vec::from_iter(collection.indexes.iter().map(encoded));
-    Expiry::of(&encoded(&collection.options), &indexes)
+    let indexes = Vec::from_iter(collection.indexes.iter().map(to_bson));
+    Expiry::of(&to_bson(&collection.options), &indexes)
 }
 
-/// Whether two pairs of options and indexes differ in more than their form.
-fn differ(left: (&Document, &[Document]), right: (&Document, &[Document])) -> bool {
-    let [left, right] = [left, right].map(|(options, indexes)| {
-        let indexes: Vec<_> = indexes.iter().map(encoded).collect();
-        Canonical::of(&encoded(options), indexes.iter().map(Vec::as_slice))
-    });
-    !left.differing_parts(&right).is_empty()
+/// A definition in the form in which equivalent ones are equal.
+fn canonical(options: &Document, indexes: &[Document]) -> Canonical {
+    let indexes: Vec<_> = indexes.iter().map(to_bson).collect();
+    Canonical::of(&to_bson(options), indexes.iter().map(Vec::as_slice))
+}
+
+fn options_differ(left: &Document, right: &Document) -> bool {
+    !canonical(left, &[]).differing_parts(&canonical(right, &[])).is_empty()
+}
+
+/// Whether two lists of indexes differ, in a collection with these `options`.
+fn indexes_differ(options: &Document, left: &[Document], right: &[Document]) -> bool {
+    !canonical(options, left)
+        .differing_parts(&canonical(options, right))
+        .is_empty()
 }
 
 const ENCRYPTED: &str = "it uses Queryable Encryption";
@@ -596,7 +606,7 @@ fn is_encrypted(collection: &PointInTimeCollection) -> bool {
 }
 
 /// Why single documents of a collection cannot be put back.
-fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
+fn write_obstacle(collection: &PointInTimeCollection) -> Option<&'static str> {
     let name = &collection.namespace;
     let has = |option| collection.options.contains_key(option);
     let reasons = [

@@ -1,7 +1,8 @@
-//! Compares a document with what the selected changes did to it, whatever was written in between. Pure.
+//! Checks whether a document still shows the *damage* of a mistake: the values that the selected changes wrote. Pure.
 //!
-//! After an earlier undo, the merge takes every write for a good one. But the mistake may have been made again, or a TTL index may
-//! have deleted the document once more.
+//! Say that a mistake set `tier` from "gold" to "free", an undo restored it, and the same script then ran again. The module
+//! `merge` would keep that last write like any other that is not selected. This module compares three versions instead, always in
+//! this order: `sound` before the mistake, `damaged` after it, and `now`.
 
 use std::collections::BTreeSet;
 
@@ -13,29 +14,31 @@ use headwater_protocol::undo::{ConflictKind, Preference};
 use super::merge::{Conflict, Fields, Rules, Value, merge, with_field_of};
 use super::stamps::{Period, are_stamps, is_set_back};
 
-/// What selected changes did to a sound document.
+/// A document without and with the selected changes. `None` means that it does not exist.
 pub(super) struct Damage {
     pub sound: Option<Bytes>,
     pub damaged: Option<Bytes>,
+    /// The time of the selected changes.
     pub period: Period,
     /// The time of the last write that may have repeated the mistake.
     pub last_write: Ts,
     /// Whether an undo or a rewind has written the document since.
-    pub has_run: bool,
+    pub is_written_by_run: bool,
 }
 
 /// How a document relates to its damage, from best to worst.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     Sound,
-    /// Only time stamps differ.
+    /// Of the damaged fields, only time stamps such as `updatedAt` differ from the sound version.
     Restamped,
     /// A damaged field has a third value.
     Overwritten,
     /// This path has the value of the mistake.
     Damaged(String),
-    /// The mistake inserted it.
+    /// The mistake inserted the document, and it still exists.
     Surplus,
+    /// The document existed before the mistake, and does not now.
     Missing,
 }
 
@@ -54,16 +57,15 @@ impl Condition {
 }
 
 impl Damage {
-    /// Counters and time stamps move on in a sound document too, so they are not compared. But if the mistake set nothing
-    /// but times, those are the damage.
+    /// The condition of the version `now`. Counters and time stamps move on in a sound document too, so they are ignored. But if
+    /// the mistake changed nothing but time stamps, a stamp that differs counts as [`Condition::Overwritten`].
     pub fn condition(&self, now: Option<&Bytes>, counters: &[String]) -> Condition {
         match (&self.sound, &self.damaged, now) {
             (Some(_), _, None) => Condition::Missing,
             (None, Some(_), Some(_)) => Condition::Surplus,
             (Some(sound), Some(damaged), Some(now)) => {
-                let of_mistake = || self.of_fields([&sound[..], &damaged[..], &damaged[..]], "", &[]);
-                match self.of_fields([&sound[..], &damaged[..], &now[..]], "", counters) {
-                    Condition::Restamped if of_mistake() == Condition::Restamped => Condition::Overwritten,
+                match self.compare_documents([&sound[..], &damaged[..], &now[..]], "", counters) {
+                    Condition::Restamped if self.changed_only_stamps(sound, damaged) => Condition::Overwritten,
                     Condition::Restamped => Condition::Sound,
                     other => other,
                 }
@@ -72,10 +74,17 @@ impl Damage {
         }
     }
 
-    fn of_fields(&self, documents: [&[u8]; 3], prefix: &str, counters: &[String]) -> Condition {
+    /// Whether the condition right after the mistake, when `now` was `damaged`, showed nothing but new time stamps.
+    fn changed_only_stamps(&self, sound: &[u8], damaged: &[u8]) -> bool {
+        self.compare_documents([sound, damaged, damaged], "", &[]) == Condition::Restamped
+    }
+
+    /// The worst condition of any field. `prefix` is the path of these documents, with a final dot unless it is empty.
+    fn compare_documents(&self, documents: [&[u8]; 3], prefix: &str, counters: &[String]) -> Condition {
         let [Some(sound), Some(damaged), Some(now)] = documents.map(Fields::of) else {
-            // Repeated names cannot be paired.
-            return if documents[0] == documents[2] {
+            // A document repeats a field name, so its fields cannot be paired.
+            let [sound, _, now] = documents;
+            return if sound == now {
                 Condition::Sound
             } else {
                 Condition::Overwritten
@@ -85,12 +94,18 @@ impl Damage {
         let names: BTreeSet<&[u8]> = sound.values.keys().chain(damaged.values.keys()).copied().collect();
         let conditions = names.into_iter().map(|name| {
             let values = [&sound, &damaged, &now].map(|fields| fields.values.get(name).copied());
-            self.of_value(name, values, prefix, counters)
+            self.compare_field(name, values, prefix, counters)
         });
         conditions.max().unwrap_or(Condition::Sound)
     }
 
-    fn of_value(&self, name: &[u8], values: [Option<Value<'_>>; 3], prefix: &str, counters: &[String]) -> Condition {
+    fn compare_field(
+        &self,
+        name: &[u8],
+        values: [Option<Value<'_>>; 3],
+        prefix: &str,
+        counters: &[String],
+    ) -> Condition {
         let [sound, damaged, now] = values;
         if sound == damaged || sound == now {
             return Condition::Sound;
@@ -102,10 +117,10 @@ impl Damage {
                 Some((kind::DOCUMENT, sound)),
                 Some((kind::DOCUMENT, damaged)),
                 Some((kind::DOCUMENT, now)),
-            ] => self.of_fields([sound, damaged, now], &format!("{path}."), counters),
+            ] => self.compare_documents([sound, damaged, now], &format!("{path}."), counters),
             _ if counters.contains(&path) => Condition::Sound,
-            [Some(old), Some(new), Some(_)] if self.is_stamp(name, old, new) => Condition::Restamped,
-            [Some(old), Some(new), Some(now)] if self.is_set_back_again(name, [old, new, now]) => {
+            [Some(sound), Some(damaged), Some(_)] if self.is_stamp(name, sound, damaged) => Condition::Restamped,
+            [Some(sound), Some(damaged), Some(now)] if self.is_set_back_again(name, sound, damaged, now) => {
                 Condition::Damaged(path)
             }
             _ if now == damaged => Condition::Damaged(path),
@@ -114,28 +129,31 @@ impl Damage {
     }
 
     /// Whether the mistake only renewed a time stamp. A time where there was none, as in `deletedAt`, is damage instead.
-    fn is_stamp(&self, name: &[u8], old: Value<'_>, new: Value<'_>) -> bool {
-        old.0 == new.0 && !is_set_back(name, old, new) && are_stamps(name, &[(new, self.period)])
+    fn is_stamp(&self, name: &[u8], sound: Value<'_>, damaged: Value<'_>) -> bool {
+        let has_same_type = sound.0 == damaged.0;
+        has_same_type && !is_set_back(name, sound, damaged) && are_stamps(name, &[(damaged, self.period)])
     }
 
-    /// A mistake that sets a field to the present writes another value each time.
-    fn is_set_back_again(&self, name: &[u8], [old, new, now]: [Value<'_>; 3]) -> bool {
+    /// Whether a mistake such as `expiresAt = now()` was repeated. It lowers a future date to the time of its write, so the
+    /// repetition does not write the same value.
+    fn is_set_back_again(&self, name: &[u8], sound: Value<'_>, damaged: Value<'_>, now: Value<'_>) -> bool {
         let since = Period {
             last: self.last_write,
             ..self.period
         };
-        is_set_back(name, old, new)
-            && is_set_back(name, old, now)
-            && are_stamps(name, &[(new, self.period), (now, since)])
+        is_set_back(name, sound, damaged)
+            && is_set_back(name, sound, now)
+            && are_stamps(name, &[(damaged, self.period), (now, since)])
     }
 
     /// The last version of a document, without this damage.
-    pub fn removed_from(&self, last: &Bytes, counters: &[String]) -> (Option<Bytes>, Option<Conflict>) {
+    pub fn repair(&self, last: &Bytes, counters: &[String]) -> (Option<Bytes>, Option<Conflict>) {
         let (Some(sound), Some(damaged)) = (&self.sound, &self.damaged) else {
             let repaired = if self.sound.is_some() { Some(last.clone()) } else { None };
             return (repaired, None);
         };
 
+        // Replay the change from `damaged` to `last` on the sound version. Counters keep their last values.
         let rules = Rules {
             prefer: Some(Preference::Later),
             ..Rules::default()
@@ -145,11 +163,12 @@ impl Damage {
             repaired = repaired.map(|document| with_field_of(&document, last, path).into());
         }
 
-        // The merge has taken a value that was set back again for a good write.
-        let mut seen = BTreeSet::new();
+        // The merge keeps what `is_set_back_again` detects, since that differs from the damaged value. Restore those fields here.
+        // A path that is reported twice cannot be restored, and ends the loop.
+        let mut restored_paths = BTreeSet::new();
         while let Condition::Damaged(path) = self.condition(repaired.as_ref(), counters) {
             repaired = repaired.map(|document| with_field_of(&document, sound, &path).into());
-            if !seen.insert(path) {
+            if !restored_paths.insert(path) {
                 break;
             }
         }

@@ -2,6 +2,12 @@
 //!
 //! A [`Course`] carries two versions along. A *selected* change moves only `present`. Any other change is *kept*: it moves
 //! `present`, and is merged into `wanted`. A *run* is an earlier undo or rewind, whose writes are in the oplog too.
+//!
+//! | change | `present` | `wanted` |
+//! |---|---|---|
+//! | none yet | `{tier: "gold", visits: 1}` | `{tier: "gold", visits: 1}` |
+//! | selected | `{tier: "free", visits: 1}` | `{tier: "gold", visits: 1}` |
+//! | kept | `{tier: "free", visits: 2}` | `{tier: "gold", visits: 2}` |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -121,6 +127,7 @@ impl<'a> Course<'a> {
             // A filter cannot judge an ambiguous document, so the change is selected, and will be reported as a conflict.
             if is_candidate && (self.is_ambiguous || self.intent.selector.matches([&self.present, &after])?) {
                 self.changes += 1;
+                // The transactions of a run are only batches, and tie no documents together.
                 let is_batch = is_of_run || !self.intent.selector.written_by.is_empty();
                 if let Some(origin) = step.origin.filter(|origin| origin.is_transaction && !is_batch) {
                     *self.transactions.entry(origin.id()).or_default() += entries;
@@ -137,20 +144,23 @@ impl<'a> Course<'a> {
     }
 
     fn apply(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
+        // An insert must find no document, and any other change must find one.
         self.is_ambiguous |= before.is_some() == (step.operation == Operation::Insert);
         let after = step.apply(&before)?;
         self.sample = self.sample.take().or_else(|| after.clone());
         Ok(after)
     }
 
+    /// Follows a selected change, and records its damage.
     fn select(&mut self, at: Ts, after: Option<Bytes>) {
         if self.wanted == self.present {
             self.selected_at = Some(at);
         }
         self.last_selected = at;
-        self.skip(after);
+        self.take_back(after);
 
-        self.damages.pop_if(|damage| !damage.has_run);
+        // Selected changes without a run between them are one damage.
+        self.damages.pop_if(|damage| !damage.is_written_by_run);
         self.damages.push(Damage {
             sound: self.wanted.clone(),
             damaged: self.present.clone(),
@@ -159,12 +169,12 @@ impl<'a> Course<'a> {
                 last: at,
             },
             last_write: at,
-            has_run: false,
+            is_written_by_run: false,
         });
     }
 
     /// Follows a change that is taken back, except for the fields that stay.
-    fn skip(&mut self, after: Option<Bytes>) {
+    fn take_back(&mut self, after: Option<Bytes>) {
         if let (Some(wanted), Some(after)) = (&mut self.wanted, &after) {
             if !self.intent.keep_fields.is_empty() && differ_in_tags(wanted, after) {
                 self.conflict = Some(Conflict::of_encrypted_fields());
@@ -177,9 +187,10 @@ impl<'a> Course<'a> {
         self.checkpoints.clear();
     }
 
-    /// Handles the write of a run that took back another, later mistake. All changes from the run's [`Checkpoint`] up to this write
-    /// are merged as one, so that the mistake and its undo cancel out. Returns `false` if the write needs the usual merge instead.
-    fn cancel(&mut self, run: &Run, after: &Option<Bytes>) -> bool {
+    /// Handles the write of a run that took back another, later mistake. All changes from the run's [`Checkpoint`] up to this
+    /// write are merged as one, so that the mistake and its undo cancel out. Returns `false` if the write needs the usual merge
+    /// instead.
+    fn cancel_out(&mut self, run: &Run, after: &Option<Bytes>) -> bool {
         let Some(earlier) = self.checkpoints.get(&run.id) else {
             return false;
         };
@@ -197,7 +208,7 @@ impl<'a> Course<'a> {
         };
         let (wanted, conflict) = merge([&earlier.present, after, &earlier.wanted].map(Option::as_ref), rules);
 
-        let is_settled = reverts_other_mistake || conflict.is_none() && *after != self.wanted;
+        let is_settled = reverts_other_mistake || (conflict.is_none() && *after != self.wanted);
         if is_settled {
             self.conflict = earlier.conflict.clone().or(conflict);
             self.wanted = wanted;
@@ -216,14 +227,15 @@ impl<'a> Course<'a> {
 
         let run = self.intent.run_of(origin);
         if let Some(damage) = self.damages.last_mut() {
-            damage.has_run |= run.is_some();
+            damage.is_written_by_run |= run.is_some();
             damage.last_write = at;
         }
         if self.wanted.is_some() {
             self.last_wanted = self.wanted.clone();
         }
 
-        // The command that resolves the conflicts of a run must not set back the stamps of all that this run has repaired.
+        // Users resolve the conflicts of a run by repeating it with `--prefer earlier`. That must not set back the time stamps of
+        // the documents that the first run has repaired.
         self.rules.keeps_stamps =
             self.intent.preferred.is_empty() && self.intent.runs.all().any(|run| run.covers(selected_at));
         self.rules.times = Some(Times {
@@ -244,7 +256,7 @@ impl<'a> Course<'a> {
 
         if run.is_some_and(|run| run.reverts.iter().any(|id| self.repairs.contains(id))) {
             // The undo of an undo makes the mistake again.
-            return self.skip(after);
+            return self.take_back(after);
         }
 
         for run in self.intent.runs.all().filter(|run| run.covers(at)) {
@@ -256,7 +268,7 @@ impl<'a> Course<'a> {
         }
 
         self.is_merged = true;
-        if run.is_some_and(|run| self.cancel(run, &after)) {
+        if run.is_some_and(|run| self.cancel_out(run, &after)) {
             return;
         }
         self.merge_kept(selected_at, origin, after);
@@ -296,7 +308,7 @@ impl<'a> Course<'a> {
     /// Decides about damage that has returned since a run. Call it after the last change.
     pub fn finish(&mut self) {
         let counters = self.rules.counters;
-        for damage in self.damages.iter().filter(|damage| damage.has_run) {
+        for damage in self.damages.iter().filter(|damage| damage.is_written_by_run) {
             let Some(relapse) = damage.condition(self.wanted.as_ref(), counters).conflict() else {
                 continue;
             };
@@ -305,7 +317,7 @@ impl<'a> Course<'a> {
             let conflict = match (self.rules.prefer, last) {
                 (Some(Preference::Later), _) => None,
                 (Some(Preference::Earlier), Some(last)) => {
-                    let (wanted, conflict) = damage.removed_from(&last, counters);
+                    let (wanted, conflict) = damage.repair(&last, counters);
                     self.wanted = wanted;
                     conflict
                 }
@@ -344,6 +356,7 @@ fn in_order(steps: Vec<Step>, mut exists: bool) -> Vec<Step> {
     }
 
     loop {
+        // Prefer a shard whose next change fits the document's existence, and among those one that the document leaves.
         let next = shards.values_mut().max_by_key(|steps| {
             let fits = (steps.front()?.operation == Operation::Insert) != exists;
             Some((fits, steps.iter().any(|step| step.operation == Operation::Delete)))

@@ -1,4 +1,8 @@
 //! Finds changes that an undo does not select although they may be part of the same mistake, so that its plan can warn. Pure.
+//!
+//! For an incident, those are its left rows that the user has not decided, its changes that other options omit, and *repeats*:
+//! changes that fit its rules, but not its time. For a manual selection, they are the rest of any incident that it touches. Both
+//! also get warnings of similar changes nearby.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +21,11 @@ use crate::replay::Event;
 /// Similar changes within this time of a selection get a warning: a statement can stall, and users round times.
 pub const NEARBY_SECONDS: u32 = 60;
 /// A plan has at most this many warnings of similar changes; the largest counts come first.
-const WARNINGS: usize = 3;
+const WARNINGS_MAX: usize = 3;
 /// The changes up to this long after a selection show what incident it is part of.
 const HISTORY_SECONDS: u32 = 600;
 /// Traffic does not reach this multiple of its rate by chance.
-const EXCESS: f64 = 3.0;
+const EXCESS_FACTOR: f64 = 3.0;
 
 /// What a plan says beside its counts.
 #[derive(Default)]
@@ -40,16 +44,20 @@ pub(super) struct Findings {
 struct Repeats {
     /// Whether applications make such changes too.
     is_mixed: bool,
+    /// The number of those more than [`PAUSE`] before the incident. They show the rate of the traffic.
     earlier: u64,
+    /// Those within [`PAUSE`] before it.
     just_before: u64,
+    /// Those within [`PAUSE`] after it.
     just_after: u64,
-    /// Later than `just_after`, but within a minute of the incident.
+    /// Those after that, but within [`NEARBY_SECONDS`] of the incident.
     soon: u64,
+    /// All later ones.
     later: u64,
 }
 
-/// The deletions without a session in a collection with a TTL index. Most are expiry, so only those count as more of an incident
-/// that adjoin its own without a break.
+/// The deletions without a session in a collection with a TTL index. Most are expiry, so they count as part of an incident only
+/// if they adjoin its selected deletions without a break.
 #[derive(Default)]
 struct Deletions {
     last: Millis,
@@ -57,6 +65,7 @@ struct Deletions {
     has_selected: bool,
     /// The unselected ones since the last break, until a selected one comes.
     pending: u64,
+    /// The unselected ones that adjoin selected ones.
     adjoining: u64,
 }
 
@@ -92,6 +101,7 @@ pub(super) struct Leftovers<'a> {
     /// The first position that the replay has shown.
     begin: Ts,
     selected: BTreeMap<Kind, u64>,
+    /// The unselected changes of documents in the followed collections, within [`NEARBY_SECONDS`] of the selection.
     nearby: BTreeMap<Kind, u64>,
     /// All changes, unless the selection is an incident or a run.
     activity: Option<Activity<'a>>,
@@ -118,7 +128,7 @@ fn count(counts: &mut BTreeMap<Kind, u64>, kind: Kind) {
 }
 
 impl<'a> Leftovers<'a> {
-    pub fn new(intent: &'a Intent, [since, until, end]: [Ts; 3]) -> Leftovers<'a> {
+    pub fn new(intent: &'a Intent, since: Ts, until: Ts, end: Ts) -> Leftovers<'a> {
         let begin = Ts::new(since.seconds().saturating_sub(NEARBY_SECONDS), 0);
         let incident = intent.selector.incident.as_ref();
         let is_manual = incident.is_none() && intent.selector.written_by.is_empty();
@@ -129,7 +139,7 @@ impl<'a> Leftovers<'a> {
             begin: since,
             selected: BTreeMap::new(),
             nearby: BTreeMap::new(),
-            activity: is_manual.then(|| Activity::new([begin, begin, end], &intent.runs)),
+            activity: is_manual.then(|| Activity::new(begin, begin, end, &intent.runs)),
             omitted: 0,
             repeats: BTreeMap::new(),
             expiring: BTreeMap::new(),
@@ -144,39 +154,38 @@ impl<'a> Leftovers<'a> {
 
     /// Takes a change of any collection that no run made, with its kind if it is selected.
     pub fn add(&mut self, event: &Event, is_followed: bool, selected: Option<Kind>) {
-        let after = event.at.seconds().saturating_sub(self.until.seconds());
+        let seconds_after = event.at.seconds().saturating_sub(self.until.seconds());
         self.begin = self.begin.min(event.at);
 
         // The activity only serves a warning, so the plan goes on without it if memory is short.
-        if after < HISTORY_SECONDS {
+        if seconds_after < HISTORY_SECONDS {
             self.activity
                 .take_if(|activity| activity.add(event, selected.is_some(), Cause::Client).is_err());
         }
 
         let is_decided = selected.is_some() || self.intent.selector.is_excepted(event);
         if let Some(id) = &self.intent.selector.incident {
-            let is_named = self.add_to_left_rows(event, id, is_decided);
-            let is_open = !is_decided && !is_named;
+            let is_in_left_row = self.add_to_left_rows(event, id, is_decided);
+            let is_open = !is_decided && !is_in_left_row;
+            let may_adjoin = is_open && !id.covers(event.at);
             match self.expiring.get_mut(&event.collection) {
-                Some(deletions)
-                    if event.may_be_of_server() && (selected.is_some() || is_open && !id.covers(event.at)) =>
-                {
+                Some(deletions) if event.may_be_automatic_deletion() && (selected.is_some() || may_adjoin) => {
                     deletions.add(millis(event.at) + Millis::from(event.millisecond), selected.is_some());
                 }
-                _ if is_open => self.compare(event, id),
+                _ if is_open => self.count_repeat(event, id),
                 _ => {}
             }
         }
 
         if let Some(kind) = selected {
             count(&mut self.selected, kind);
-        } else if is_followed && after <= NEARBY_SECONDS && event.operation.is_of_document() {
+        } else if is_followed && seconds_after <= NEARBY_SECONDS && event.operation.is_of_document() {
             count(&mut self.nearby, Kind::of(event));
         }
     }
 
-    /// The earliest start of the left rows that the user has not excluded by their ids; `None` if no row is excluded. The id of an
-    /// incident merges rows that users exclude one by one, so only a replay shows whether such a row is excluded after all.
+    /// The earliest start of the left rows that the user has not excluded by their ids; `None` if no row is excluded. The id of
+    /// an incident merges rows that users exclude one by one, so only a replay shows whether such a row is excluded after all.
     pub fn begin_of_undecided_rows(&self) -> Option<Ts> {
         let excluded = &self.intent.selector.except_rows;
         if excluded.is_empty() {
@@ -209,6 +218,7 @@ impl<'a> Leftovers<'a> {
             return false;
         };
         let row = &mut self.left_rows[number];
+        // The time of a row starts one position before its first change.
         row.is_seen |= event.at.0 - 1 == id.left[number].since.0;
         if is_decided {
             return true;
@@ -234,15 +244,15 @@ impl<'a> Leftovers<'a> {
     }
 
     /// Compares a change that is not selected with the rules of the incident.
-    fn compare(&mut self, event: &Event, id: &ChangeSet) {
-        if self.intent.selector.is_of_incident(event) {
+    fn count_repeat(&mut self, event: &Event, id: &ChangeSet) {
+        if self.intent.selector.belongs_to_incident(event) {
             self.omitted += 1;
             return;
         }
         let Some(rule) = id.rule_like(event) else { return };
 
         let kind = Kind::of(event);
-        if id.covers(event.at) || !self.intent.runs.that_reverted(&kind, event.at, event.at).is_empty() {
+        if id.covers(event.at) || !self.intent.runs.reverting_runs(&kind, event.at, event.at).is_empty() {
             return;
         }
         let Some(repeats) = entry(&mut self.repeats, kind) else {
@@ -280,7 +290,7 @@ impl<'a> Leftovers<'a> {
         }
 
         findings.warnings.extend(self.rest_of_incidents());
-        findings.warnings.extend(self.similar());
+        findings.warnings.extend(self.similar_changes());
         findings
     }
 
@@ -309,7 +319,7 @@ impl<'a> Leftovers<'a> {
         for (kind, repeats) in self.repeats.iter().filter(|(kind, _)| self.selected.contains_key(kind)) {
             if repeats.is_mixed {
                 let rate = repeats.earlier as f64 / observed as f64;
-                let threshold = MASS_CHANGE + (EXCESS * rate * PAUSE as f64) as u64;
+                let threshold = MASS_CHANGE + (EXCESS_FACTOR * rate * PAUSE as f64) as u64;
                 findings.uncertain += (rate * duration as f64).ceil() as u64;
                 if repeats.just_before >= threshold {
                     before += repeats.just_before;
@@ -325,7 +335,8 @@ impl<'a> Leftovers<'a> {
                 before += repeats.earlier + repeats.just_before;
             }
             let is_of_loop = kind.has_session && self.selected[kind] >= MASS_CHANGE;
-            if is_of_loop && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS_CHANGE {
+            let loop_went_on = is_of_loop && repeats.just_after > 0;
+            if loop_went_on || repeats.just_after + repeats.soon >= MASS_CHANGE {
                 after += repeats.just_after + repeats.soon + repeats.later;
             } else {
                 later += repeats.soon + repeats.later;
@@ -359,7 +370,7 @@ impl<'a> Leftovers<'a> {
         let Some(activity) = &mut self.activity else {
             return Vec::new();
         };
-        activity.settle();
+        activity.sort_marks();
 
         let rest_of = |part: &IncidentPart| {
             let is_own = |kind: &Kind| kind.operation == part.operation && kind.namespace.to_string() == part.namespace;
@@ -374,7 +385,7 @@ impl<'a> Leftovers<'a> {
         // The warning names no id, since a minute of history is too little for a reliable one.
         let mut warnings = Vec::new();
         for incident in Judgement::of(activity, &Selection::default()).incidents() {
-            let rest = Vec::from_iter(incident.parts.iter().filter_map(rest_of).take(WARNINGS)).join("; ");
+            let rest = Vec::from_iter(incident.parts.iter().filter_map(rest_of).take(WARNINGS_MAX)).join("; ");
             if !rest.is_empty() {
                 warnings.push(format!("the same incident has more: {rest}. `changes` shows all of it"));
             }
@@ -383,7 +394,7 @@ impl<'a> Leftovers<'a> {
     }
 
     /// Warnings of changes that one statement can have made together with selected ones.
-    fn similar(&self) -> Vec<String> {
+    fn similar_changes(&self) -> Vec<String> {
         let has_paths = |kind: &Kind| !["", WHOLE].contains(&kind.fields.as_str());
         // The search for an incident has judged the inserts and deletions already.
         let is_manual = self.intent.selector.incident.is_none();
@@ -413,7 +424,7 @@ impl<'a> Leftovers<'a> {
             let with = if kind.has_session { "with" } else { "without" };
             format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
         };
-        similar.into_iter().take(WARNINGS).map(warning).collect()
+        similar.into_iter().take(WARNINGS_MAX).map(warning).collect()
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! `wanted` is a document without the selected changes. A change that is kept led from `before` to `after`, and the merge
 //! makes the same change to `wanted`. "Missing" is a value like any other.
+//!
+//! With `before = {a: 0, b: 1}`, `after = {a: 0, b: 2}` and `wanted = {a: 9, b: 1}`, the result is `{a: 9, b: 2}`. Had the kept
+//! change written `a` too, that would be a conflict, unless `a` is a counter, a time stamp, or an array that was appended to.
+//! Every array of three in this file is `[before, after, wanted]`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +84,7 @@ pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<By
         path: Vec::new(),
         conflict: None,
     };
-    let merged = merger.value(states.map(|state| state.map(|document| (kind::DOCUMENT, &document[..]))));
+    let merged = merger.merge_value(states.map(|state| state.map(|document| (kind::DOCUMENT, &document[..]))));
     (
         merged.map(|(_, document)| document.into_owned().into()),
         merger.conflict,
@@ -99,13 +103,14 @@ struct Merger<'a> {
 }
 
 impl<'a> Merger<'a> {
-    /// The first rule that fits decides.
-    fn value(&mut self, values: [Option<Value<'a>>; 3]) -> Merged<'a> {
+    /// Merges the values at the current path. The first rule that fits decides.
+    fn merge_value(&mut self, values: [Option<Value<'a>>; 3]) -> Merged<'a> {
         let [before, after, wanted] = values;
         let borrowed = |value: Option<Value<'a>>| value.map(|(kind, bytes)| (kind, Cow::Borrowed(bytes)));
 
         let is_document_deleted = self.path.is_empty() && after.is_none();
-        if after == before || (after == wanted && (self.rules.is_repair || is_document_deleted)) {
+        let reaches_wanted_on_purpose = after == wanted && (self.rules.is_repair || is_document_deleted);
+        if after == before || reaches_wanted_on_purpose {
             return borrowed(wanted);
         }
         if wanted == before {
@@ -118,7 +123,7 @@ impl<'a> Merger<'a> {
                 Some((kind::DOCUMENT, b)),
                 Some((kind::DOCUMENT, a)),
                 Some((kind::DOCUMENT, w)),
-            ] => self.fields([b, a, w]),
+            ] => self.merge_documents([b, a, w]),
             [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => merge_append([b, a, w]),
             _ if self.rules.counters.contains(&path) => merge_counter(values),
             [Some(selected), Some(kept), _] if self.is_stamp(wanted, selected, kept) => return borrowed(after),
@@ -137,6 +142,7 @@ impl<'a> Merger<'a> {
         }
     }
 
+    /// Whether both the selected and the kept change merely renewed a time stamp, so that the later one stays.
     fn is_stamp(&self, sound: Option<Value<'_>>, selected: Value<'_>, kept: Value<'_>) -> bool {
         if self.rules.prefer == Some(Preference::Earlier) && !self.rules.keeps_stamps {
             return false;
@@ -150,12 +156,13 @@ impl<'a> Merger<'a> {
     }
 
     /// Merges documents by field; `None` if one of them repeats a name.
-    fn fields(&mut self, documents: [&'a [u8]; 3]) -> Option<(u8, Vec<u8>)> {
+    fn merge_documents(&mut self, documents: [&'a [u8]; 3]) -> Option<(u8, Vec<u8>)> {
         let [before, after, wanted] = documents.map(Fields::of);
         let before = before?;
         let after = after?;
         let wanted = wanted?;
 
+        // The result has the order of `wanted`, unless the kept change has reordered the fields.
         let is_reordered = !before.names_in(&after).eq(after.names_in(&before));
         let (first, second) = if is_reordered {
             (&after, &wanted)
@@ -169,7 +176,7 @@ impl<'a> Merger<'a> {
         for name in names.filter(|name| seen.insert(**name)) {
             self.path.push(name);
             let values = [&before, &after, &wanted].map(|fields| fields.values.get(name).copied());
-            if let Some((kind, value)) = self.value(values) {
+            if let Some((kind, value)) = self.merge_value(values) {
                 raw::element(
                     &mut out,
                     Element {
@@ -181,10 +188,11 @@ impl<'a> Merger<'a> {
             }
             self.path.pop();
         }
-        Some((kind::DOCUMENT, enclosed(&out)))
+        Some((kind::DOCUMENT, document_from_elements(&out)))
     }
 }
 
+/// The fields of a document without repeated names: in their order, and by name.
 pub(super) struct Fields<'a> {
     names: Vec<&'a [u8]>,
     pub values: BTreeMap<&'a [u8], Value<'a>>,
@@ -209,7 +217,7 @@ impl<'a> Fields<'a> {
 }
 
 /// The document or array with these elements.
-fn enclosed(elements: &[u8]) -> Vec<u8> {
+fn document_from_elements(elements: &[u8]) -> Vec<u8> {
     [&(elements.len() as u32 + 5).to_le_bytes(), elements, &[0]].concat()
 }
 
@@ -233,7 +241,7 @@ fn merge_append(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
         raw::index(&mut out, *kind, index);
         out.extend_from_slice(value);
     }
-    Some((kind::ARRAY, enclosed(&out)))
+    Some((kind::ARRAY, document_from_elements(&out)))
 }
 
 /// `wanted + after − before` in the widest of their types; `None` unless that is exact.
@@ -321,7 +329,7 @@ pub(super) fn with_field_of(wanted: &[u8], source: &[u8], path: &str) -> Vec<u8>
         }
         _ => {}
     }
-    enclosed(&out)
+    document_from_elements(&out)
 }
 
 #[cfg(test)]

@@ -61,7 +61,8 @@ impl UndoPlan {
         survey: &mut Survey<'_>,
         histories: &Histories,
         catalog: CatalogPlan,
-        [start, end]: [&Dataset; 2],
+        start: &Dataset,
+        end: &Dataset,
         replacements: &BTreeMap<Ts, Dataset>,
         scratch: &Arc<dyn Blocks>,
     ) -> Result<UndoPlan, RequestError> {
@@ -83,7 +84,7 @@ impl UndoPlan {
             expired: BTreeMap::new(),
             has_clear_example: false,
             replacements,
-            tied: Spool::new(scratch),
+            transaction_writes: Spool::new(scratch),
             ties: Graph::default(),
             transactions: BTreeMap::new(),
             tied_conflicts: Vec::new(),
@@ -157,12 +158,13 @@ struct Draft<'a> {
     expired: BTreeMap<Namespace, u64>,
     has_clear_example: bool,
     replacements: &'a BTreeMap<Ts, Dataset>,
-    /// The writes for selected transactions, by whether they keep later changes. They wait until all conflicts are known.
-    tied: Spool,
+    /// The writes for selected transactions, which wait until all conflicts are known. The key is 1 if one keeps later changes.
+    transaction_writes: Spool,
     /// Ties the documents of each selected transaction.
     ties: Graph,
     /// For each selected transaction its last document, and the number of its selected changes.
     transactions: BTreeMap<(u128, i64), (u64, u64)>,
+    /// The numbers of the documents of selected transactions that have a conflict.
     tied_conflicts: Vec<u64>,
 }
 
@@ -177,9 +179,9 @@ impl Draft<'_> {
         end: &Dataset,
         reader: &mut Reader<'_>,
     ) -> Result<(), RequestError> {
-        let destination = self
-            .planner
-            .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
+        let destination =
+            self.planner
+                .add_destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
         let is_dropped = fate.drops.iter().any(|dropped| dropped.is_selected);
         let mut at_start = start.by_key_of(name)?;
 
@@ -202,7 +204,8 @@ impl Draft<'_> {
             });
         }
 
-        // The scans and the journal are merged by key. `stored` has the next document of each scan, and `changed` the journal's key.
+        // The scans and the journal are merged by key. `stored` has the next document of each scan, and `changed` the
+        // journal's key.
         let mut stored = vec![None::<(DocumentKey, Bytes)>; scans.len()];
         let mut changed = reader.next_document(uuid).await?;
         loop {
@@ -269,7 +272,7 @@ impl Draft<'_> {
             self.names.insert(fate.name.clone());
         }
         if holds_views(&fate.name) && fate.obstacle.is_none() {
-            self.view_definition(&course);
+            self.plan_view(&course);
             return Ok(());
         }
 
@@ -299,7 +302,7 @@ impl Draft<'_> {
             }
             self.view.conflicts += 1;
             return self
-                .add_conflict(conflict.about(&fate.name, course.sample.as_deref()))
+                .add_conflict(conflict.into_report(&fate.name, course.sample.as_deref()))
                 .await;
         }
         if course.present == course.wanted {
@@ -321,7 +324,9 @@ impl Draft<'_> {
             wanted: course.wanted,
         };
         if is_tied {
-            self.tied.push(vec![course.is_merged.into()], write.encode()).await
+            self.transaction_writes
+                .push(vec![course.is_merged.into()], write.encode())
+                .await
         } else {
             self.write(&write, course.is_merged).await
         }
@@ -345,7 +350,7 @@ impl Draft<'_> {
         self.conflicts.push(Vec::new(), row).await
     }
 
-    fn view_definition(&mut self, course: &Course<'_>) {
+    fn plan_view(&mut self, course: &Course<'_>) {
         let [present, wanted] = [&course.present, &course.wanted].map(|state| {
             let view = PointInTimeView::read(&definitions::decode(state.as_ref()?).ok()?)?;
             // The buckets of a time series are reported in its place.
@@ -365,14 +370,14 @@ impl Draft<'_> {
         // A transaction is undone whole or not at all, so a conflict holds back every document that is tied to it.
         let mut held_back = BTreeSet::new();
         self.ties.reach(self.tied_conflicts.iter().copied(), &mut held_back);
-        let tied = std::mem::replace(&mut self.tied, Spool::new(scratch)).finish();
-        let mut rows = tied.read();
+        let transaction_writes = std::mem::replace(&mut self.transaction_writes, Spool::new(scratch)).finish();
+        let mut rows = transaction_writes.read();
         while let Some((is_merged, row)) = rows.next().await? {
             let write = Write::decode(row);
             if held_back.contains(&write.number) {
                 self.view.conflicts += 1;
                 let conflict = Conflict::new(ConflictKind::SameTransaction, "");
-                self.add_conflict(conflict.about(self.planner.name(&write), Some(write.document())))
+                self.add_conflict(conflict.into_report(self.planner.name(&write), Some(write.document())))
                     .await?;
             } else {
                 self.write(&write, is_merged[..] == [1]).await?;
@@ -381,10 +386,10 @@ impl Draft<'_> {
 
         for (name, detail) in std::mem::take(&mut self.catalog.conflicts) {
             self.view.definition_conflicts += 1;
-            self.add_conflict(Conflict::new(ConflictKind::Definition, detail).about(&name, None))
+            self.add_conflict(Conflict::new(ConflictKind::Definition, detail).into_report(&name, None))
                 .await?;
         }
-        self.warn();
+        self.add_warnings();
 
         let mut footprint = self.survey.footprint;
         for action in self.catalog.first.iter().chain(&self.catalog.last) {
@@ -419,12 +424,12 @@ impl Draft<'_> {
         })
     }
 
-    fn warn(&mut self) {
-        let all = |id| self.survey.transactions.get(id).copied().unwrap_or_default();
+    fn add_warnings(&mut self) {
+        let total_changes = |id| self.survey.transactions.get(id).copied().unwrap_or_default();
         let left: u64 = self
             .transactions
             .iter()
-            .map(|(id, (_, selected))| all(id).saturating_sub(*selected))
+            .map(|(id, (_, selected))| total_changes(id).saturating_sub(*selected))
             .sum();
 
         // Only an id of 0.4.0 can split a transaction without the user's choice.
@@ -495,7 +500,7 @@ pub(super) async fn follow(
 
 impl Conflict {
     /// The conflict as users see it.
-    pub(super) fn about(self, name: &Namespace, document: Option<&[u8]>) -> UndoConflict {
+    pub(super) fn into_report(self, name: &Namespace, document: Option<&[u8]>) -> UndoConflict {
         UndoConflict {
             namespace: name.to_string(),
             id: document

@@ -13,12 +13,15 @@ use crate::journal::{Followed, Journal};
 use crate::replay::Interest;
 
 impl UndoPlan {
-    /// Plans the undo of changes after `since` and up to `until`. The window has one stretch for each member, from `since` to `end`.
+    /// Plans the undo of changes after `since` and up to `until`. The window has one stretch for each member, from
+    /// `since` to `end`.
     pub async fn read(
         backup: &dyn Backup,
         window: &Window,
         intent: &Intent,
-        [since, until, end]: [Ts; 3],
+        since: Ts,
+        until: Ts,
+        end: Ts,
         out: &Lines,
     ) -> Result<UndoPlan, RequestError> {
         let mut intent = intent.clone();
@@ -56,7 +59,7 @@ impl UndoPlan {
                             .entry(event.collection)
                             .or_insert_with(|| event.namespace.clone());
                     }
-                    if event.may_be_of_server() && replay.expires(event.collection) {
+                    if event.may_be_automatic_deletion() && replay.expires(event.collection) {
                         survey.leftovers.add_expiring(event.collection);
                     }
                     survey.add(event, member as u32, &mut journal).await?;
@@ -98,7 +101,8 @@ impl UndoPlan {
                 &mut survey,
                 &histories,
                 catalog,
-                [&start, &present],
+                &start,
+                &present,
                 &replacements,
                 backup.scratch(),
             )
@@ -107,7 +111,8 @@ impl UndoPlan {
     }
 }
 
-/// Replays the left rows of an incident up to where the replay of the plan begins. Returns whether the backup has all of that time.
+/// Replays the left rows of an incident up to where the replay of the plan begins. Returns whether the backup has all
+/// of that time.
 async fn read_left_rows(
     backup: &dyn Backup,
     window: &Window,

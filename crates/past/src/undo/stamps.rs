@@ -34,7 +34,7 @@ impl Period {
         Period { first: at, last: at }
     }
 
-    /// Whether a value is a time of this period, in a zone.
+    /// Whether a value is a time of this period, in the time zone that is `zone` quarters of an hour ahead of UTC.
     fn has(self, value: Value<'_>, zone: i64) -> bool {
         let tolerance = match zone {
             0 => TOLERANCE_SECONDS,
@@ -46,7 +46,7 @@ impl Period {
     }
 }
 
-/// Whether each of these writes set a field to its stamp.
+/// Whether each of these writes set the field `name` to its own time, or to a new revision. The writes are in order.
 pub(super) fn are_stamps(name: &[u8], writes: &[(Value<'_>, Period)]) -> bool {
     // An entity tag is renewed together with the stamp, and any new value serves.
     if name == b"_etag" {
@@ -87,20 +87,20 @@ fn seconds((kind, value): Value<'_>) -> Option<i64> {
     match kind {
         kind::DATE => Some(i64::from_le_bytes(value.try_into().ok()?) / 1000),
         kind::TIMESTAMP => Some(Ts(element.timestamp()?).seconds().into()),
-        kind::DOUBLE => of_number(f64::from_le_bytes(value.try_into().ok()?) as i64),
-        kind::STRING => of_text(element.str()?),
-        _ => of_number(element.number()?),
+        kind::DOUBLE => seconds_from_number(f64::from_le_bytes(value.try_into().ok()?) as i64),
+        kind::STRING => seconds_from_text(element.str()?),
+        _ => seconds_from_number(element.number()?),
     }
 }
 
-fn of_number(number: i64) -> Option<i64> {
+fn seconds_from_number(number: i64) -> Option<i64> {
     let in_each_unit = [1, 1_000, 1_000_000, 1_000_000_000].map(|unit| number / unit);
     in_each_unit
         .into_iter()
         .find(|seconds| PLAUSIBLE_SECONDS.contains(seconds))
 }
 
-fn of_text(text: &str) -> Option<i64> {
+fn seconds_from_text(text: &str) -> Option<i64> {
     // A date without a time of day is no stamp.
     if !text.contains(':') {
         return None;

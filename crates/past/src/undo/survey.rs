@@ -38,7 +38,7 @@ pub struct Survey<'a> {
     /// The last such change of each collection that no run made.
     pub(super) written_until: BTreeMap<CollectionUuid, Ts>,
     /// The earlier runs whose writes the options would select.
-    spared: BTreeSet<String>,
+    skipped_runs: BTreeSet<String>,
     /// The last write of each run.
     pub(super) last_writes: BTreeMap<RunId, Ts>,
     pub(super) footprint: Footprint,
@@ -60,11 +60,11 @@ impl<'a> Survey<'a> {
             sharded: BTreeSet::new(),
             with_kept_changes: BTreeSet::new(),
             written_until: BTreeMap::new(),
-            spared: BTreeSet::new(),
+            skipped_runs: BTreeSet::new(),
             last_writes: BTreeMap::new(),
             footprint: Footprint::default(),
             sessions: BTreeSet::new(),
-            leftovers: Leftovers::new(intent, [since, until, end]),
+            leftovers: Leftovers::new(intent, since, until, end),
         }
     }
 
@@ -100,11 +100,11 @@ impl<'a> Survey<'a> {
         }
 
         // The writes of runs are selected only on request. Otherwise a repeated command would take back its own first attempt.
-        let is_spared = run.is_some() && !selector.names_session() && !selector.is_of_rows(&event);
+        let is_skipped_run = run.is_some() && !selector.names_session() && !selector.belongs_to_rows(&event);
         let fits = is_chosen && is_in_time && selector.admits(&event);
-        let is_candidate = fits && !is_spared;
-        if fits && is_spared {
-            self.spared.extend(run.map(|run| run.id.to_string()));
+        let is_candidate = fits && !is_skipped_run;
+        if fits && is_skipped_run {
+            self.skipped_runs.extend(run.map(|run| run.id.to_string()));
         }
 
         let is_followed = is_chosen || journal.follows(event.collection);
@@ -153,7 +153,7 @@ impl<'a> Survey<'a> {
     /// The warnings for the plan. `filtered` is the number of changes that only a filter on documents has left out.
     pub(super) fn findings(&mut self, filtered: u64) -> Findings {
         let mut findings = self.leftovers.findings(filtered);
-        findings.warnings.extend(self.spared.iter().map(|id| {
+        findings.warnings.extend(self.skipped_runs.iter().map(|id| {
             format!("the writes of an earlier undo or rewind are not selected; --written-by {id} reverts them")
         }));
         findings

@@ -47,10 +47,10 @@ fn activity<'a>(history: &History, [since, end]: [i64; 2], runs: &'a Runs) -> Ac
         {
             activity.add(event, event.at > since, Cause::Client).unwrap();
         }
-        activity.settle();
+        activity.sort_marks();
     };
 
-    let mut activity = Activity::new([begin, since, end], runs);
+    let mut activity = Activity::new(begin, since, end, runs);
     activity.add_sizes(sizes());
     add(&mut activity, [begin, end]);
 
@@ -59,7 +59,7 @@ fn activity<'a>(history: &History, [since, end]: [i64; 2], runs: &'a Runs) -> Ac
     let has_new_rule = definitions.any(|definition| definition.sets_expiry);
     for (event, is_bad) in &history.events {
         if *is_bad && (has_new_rule || event.namespace.coll == "tokens") && event.operation == Operation::Delete {
-            activity.amend(&Kind::of(event), event.at, Finding::Hastened);
+            activity.add_finding(&Kind::of(event), event.at, Finding::Hastened);
         }
     }
 
@@ -117,7 +117,8 @@ fn of_row(id: &str) -> Selection {
 
 /// What an undo has done.
 struct Outcome {
-    /// Documents that differ from the model and are not named as conflicts, and definitions of the accident that are not selected.
+    /// Documents that differ from the model and are not named as conflicts, and definitions of the accident that are
+    /// not selected.
     damaged: usize,
     /// Good writes that are selected.
     lost: usize,

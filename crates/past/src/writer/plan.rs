@@ -2,6 +2,10 @@
 //!
 //! A server checks uniqueness after each statement, also in a transaction. So a document is written after the one that gives
 //! up its value. Documents that need each other, by a cycle of values or by a selected transaction, are one *unit*.
+//!
+//! If write B takes the email address that write A gives up, A is the *giver* and B *needs* A. The *level* of a write is the
+//! length of its longest chain of needs: 0 for A, and 1 for B. Writes are sorted by level. If A and B swap addresses, they are
+//! one unit, whose transaction deletes one document, updates the other, and inserts the first again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +21,15 @@ use super::graph::Graph;
 use super::unique::UniqueIndex;
 use crate::dataset::Dataset;
 use crate::spool::{Rows, Sorted, Spool, put_part, take_part};
+
+/// The hash of a value in a unique index.
+type UniqueValue = u64;
+
+/// How a write changes the values that its document has in unique indexes.
+struct UniqueChanges {
+    gives: Vec<UniqueValue>,
+    takes: Vec<UniqueValue>,
+}
 
 /// A collection that is written to.
 pub(crate) struct Destination {
@@ -83,8 +96,7 @@ impl Write {
             .ok()?
     }
 
-    /// The unique values that it gives up, and those that it takes.
-    fn moves(&self, destinations: &[Destination]) -> (Vec<u64>, Vec<u64>) {
+    fn unique_changes(&self, destinations: &[Destination]) -> UniqueChanges {
         let mut gives = Vec::new();
         let mut takes = Vec::new();
         for (number, index) in destinations[self.destination].unique.iter().enumerate() {
@@ -94,14 +106,15 @@ impl Write {
             gives.extend(old.difference(&new));
             takes.extend(new.difference(&old));
         }
-        (gives, takes)
+        UniqueChanges { gives, takes }
     }
 
-    /// Whether it is an update that needs no other write before it, in a collection where `_id` is unique.
+    /// Whether it is an update that needs no other write before it, in an unsharded collection, where `_id` alone finds
+    /// the document.
     pub(super) fn is_plain_update(&self, destinations: &[Destination]) -> bool {
         self.verb() == Verb::Update
             && destinations[self.destination].chunks.is_none()
-            && self.moves(destinations).1.is_empty()
+            && self.unique_changes(destinations).takes.is_empty()
     }
 
     /// Its sort key as a unit of its own. Neighbours then share a shard and a command.
@@ -141,15 +154,15 @@ pub(crate) struct Planner {
     scratch: Arc<dyn Blocks>,
     destinations: Vec<Destination>,
     writes: Spool,
-    /// The write that gives up each unique value.
-    givers: BTreeMap<u64, u64>,
+    /// The number of the write that gives up each unique value.
+    givers: BTreeMap<UniqueValue, u64>,
 }
 
 /// Writes in their order. They are in the scratch store, so a groom cannot take anything away from a writer.
 pub struct Writes {
     pub(super) scratch: Arc<dyn Blocks>,
     pub(super) destinations: Vec<Destination>,
-    /// The writes of a unit have one key.
+    /// The encoded writes. Those of one unit share their key; most units have a single write.
     pub(super) units: Sorted,
     /// What the user should know about the order.
     pub remarks: Vec<String>,
@@ -166,7 +179,7 @@ impl Planner {
     }
 
     /// Adds a collection, and returns its index.
-    pub fn destination(&mut self, destination: Destination) -> usize {
+    pub fn add_destination(&mut self, destination: Destination) -> usize {
         self.destinations.push(destination);
         self.destinations.len() - 1
     }
@@ -177,8 +190,10 @@ impl Planner {
     }
 
     pub async fn add(&mut self, write: &Write) -> Result<(), RequestError> {
+        // The limit bounds the memory. Beyond it, a write may come before its giver. The server then rejects it, and
+        // `Writes::carry_out` tries it again in the next round.
         if self.givers.len() < limits::WRITE_DEPENDENCIES_MAX {
-            let (gives, _) = write.moves(&self.destinations);
+            let gives = write.unique_changes(&self.destinations).gives;
             self.givers.extend(gives.into_iter().map(|value| (value, write.number)));
         }
         self.writes.push(write.key(0, &self.destinations), write.encode()).await
@@ -204,14 +219,14 @@ impl Planner {
             && let Some((_, row)) = rows.next().await?
         {
             let write = Write::decode(row);
-            let (_, takes) = write.moves(&writes.destinations);
+            let takes = write.unique_changes(&writes.destinations).takes;
             for giver in takes.iter().filter_map(|value| givers.get(value)) {
                 needs.add(write.number, *giver);
             }
         }
 
         if needs.edges() > 0 {
-            writes.units = writes.in_units(needs).await?;
+            writes.units = writes.sort_into_units(needs).await?;
             writes.remarks = writes.warnings().await?;
         }
         Ok(writes)
@@ -233,7 +248,7 @@ impl Writes {
     }
 
     /// Sorts the writes by their level in `needs`, and gives those of one unit the same key.
-    async fn in_units(&self, needs: Graph) -> Result<Sorted, RequestError> {
+    async fn sort_into_units(&self, needs: Graph) -> Result<Sorted, RequestError> {
         let mut levels_and_units = BTreeMap::new();
         for (level, members) in needs.components() {
             // The number of its second member identifies a unit. A single write has none, and keeps a key of its own.
@@ -247,6 +262,7 @@ impl Writes {
             let write = Write::decode(row.clone());
             let key = match levels_and_units.get(&write.number).copied().unwrap_or_default() {
                 (level, None) => write.key(level, &self.destinations),
+                // `u64::MAX` stands where a single write has its verb, so a unit sorts after the single writes of its level.
                 (level, Some(unit)) => [level, u64::MAX, unit].map(u64::to_be_bytes).concat(),
             };
             units.push(key, row.to_vec()).await?;
@@ -264,7 +280,9 @@ impl Writes {
                     "documents that belong together are too many for one transaction, and are written in several",
                 );
             }
-            if writes.len() < sequence(writes, &self.destinations).len() {
+            // `sequence` adds a deletion for each cycle.
+            let has_cycle = writes.len() < sequence(writes, &self.destinations).len();
+            if has_cycle {
                 remarks.insert(
                     "unique values move in a cycle, so a transaction deletes a document and inserts it again; change streams \
                      show that deletion",
@@ -286,6 +304,7 @@ pub(super) struct Unit {
 /// What came of an insert without a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tried {
+    /// No such insert has failed.
     Never,
     Rejected,
     /// The reply does not tell.
@@ -299,8 +318,11 @@ impl Unit {
         let is_plain = self.tried == Tried::Never
             && write.verb() == Verb::Insert
             && destinations[write.destination].chunks.is_none();
-        let wanted = write.wanted.as_ref();
-        wanted.filter(|wanted| is_plain && !has_empty_timestamp(wanted))
+        if !is_plain {
+            return None;
+        }
+        // The server may fill in an empty timestamp, which a second statement must then set back.
+        write.wanted.as_ref().filter(|wanted| !has_empty_timestamp(wanted))
     }
 
     /// The next unit, or as much of it as fits into a transaction.
@@ -325,19 +347,17 @@ impl Unit {
 
 /// Orders the writes of one transaction. One member of each cycle is deleted first, and inserted when its turn comes.
 pub(super) fn sequence(mut writes: Vec<Write>, destinations: &[Destination]) -> Vec<Write> {
-    let moves: Vec<_> = (0..)
-        .zip(&writes)
-        .map(|(node, write)| (node, write.moves(destinations)))
-        .collect();
-    let givers = moves
-        .iter()
-        .flat_map(|(node, (gives, _))| gives.iter().map(|value| (*value, *node)));
-    let givers: BTreeMap<u64, u64> = givers.collect();
+    // The nodes of the graph are the indexes of the writes.
+    let changes = Vec::from_iter(writes.iter().map(|write| write.unique_changes(destinations)));
+    let mut givers = BTreeMap::<UniqueValue, u64>::new();
+    for (node, change) in (0u64..).zip(&changes) {
+        givers.extend(change.gives.iter().map(|value| (*value, node)));
+    }
 
     let mut needs = Graph::default();
-    for (node, (_, takes)) in &moves {
-        for giver in takes.iter().filter_map(|value| givers.get(value)) {
-            needs.add(*node, *giver);
+    for (node, change) in (0u64..).zip(&changes) {
+        for giver in change.takes.iter().filter_map(|value| givers.get(value)) {
+            needs.add(node, *giver);
         }
     }
 
@@ -345,7 +365,10 @@ pub(super) fn sequence(mut writes: Vec<Write>, destinations: &[Destination]) -> 
     let mut ordered = Vec::new();
     for node in needs.reach(0..writes.len() as u64, &mut BTreeSet::new()) {
         // A giver that is not written yet is part of a cycle. Deleting it frees its values, and makes its own write an insert.
-        for giver in needs.needs(node).filter(|giver| freed.insert(*giver)) {
+        for giver in needs.needs(node) {
+            if !freed.insert(giver) {
+                continue;
+            }
             let giver = &mut writes[giver as usize];
             ordered.push(Write {
                 present: giver.present.take(),

@@ -55,7 +55,7 @@ pub struct Session<'a> {
     pub(crate) live: &'a LiveDatabase,
     driver: ClientSession,
     /// The last `txnNumber`. The driver counts from 0 too, since its client is new and has made no other write.
-    number: i64,
+    txn_number: i64,
     /// The collections whose validators have rejected a document, each with whether it may be bypassed.
     bypasses: BTreeMap<Namespace, bool>,
     pub(crate) features: Features,
@@ -77,16 +77,16 @@ impl<'a> Session<'a> {
         Ok(Session {
             live,
             run: RunId::of(id.ok_or_else(|| RequestError::internal("the session has no UUID"))?),
-            features: Features::of(&live.target.about().await.map_err(|error| live.explained(error))?),
+            features: Features::of(&live.target.about().await.map_err(|error| live.with_advice(error))?),
             driver,
-            number: 0,
+            txn_number: 0,
             bypasses: BTreeMap::new(),
         })
     }
 
     pub(super) async fn begin(&mut self) -> Result<(), TransactionError> {
         let begun = start_transaction(&mut self.driver).await;
-        self.number += i64::from(begun.is_ok());
+        self.txn_number += i64::from(begun.is_ok());
         begun.map_err(|error| self.classify("a transaction", &error))
     }
 
@@ -99,7 +99,7 @@ impl<'a> Session<'a> {
         self.abort().await;
 
         let mut command = batch::insert(&self.collection(to), documents).ok()?;
-        command.append(bson::raw::cstr!("txnNumber"), self.number);
+        command.append(bson::raw::cstr!("txnNumber"), self.txn_number);
         let database = self.driver.client().database(&to.name.db);
         let reply = database.run_raw_command(command).session(&mut self.driver).await.ok()?;
 
@@ -113,7 +113,7 @@ impl<'a> Session<'a> {
         });
         let rejected: BTreeSet<usize> = indexes.collect::<Option<_>>()?;
 
-        let is_known = written(&reply) == Some(documents.len() - rejected.len());
+        let is_known = written_count(&reply) == Some(documents.len() - rejected.len());
         (is_known && !reply.contains_key("writeConcernError")).then_some(rejected)
     }
 
@@ -241,13 +241,13 @@ fn first_error(reply: &Document) -> Option<&Document> {
     reply.get_array("writeErrors").ok()?.first()?.as_document()
 }
 
-/// The tags of an encrypted document are the server's own, unless validation is bypassed.
+/// Whether the server rejected the search tags of an encrypted document, which clients may write only if they bypass validation.
 fn rejects_search_tags(reply: &Document) -> bool {
     let message = first_error(reply).and_then(|error| error.get_str("errmsg").ok());
     message.is_some_and(|message| message.contains(SEARCH_TAGS))
 }
 
-fn written(reply: &Document) -> Option<usize> {
+fn written_count(reply: &Document) -> Option<usize> {
     let count = reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n"));
     count.ok()?.try_into().ok()
 }
@@ -270,7 +270,7 @@ fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
         });
     }
 
-    if written(reply) == Some(command.documents) {
+    if written_count(reply) == Some(command.documents) {
         Ok(())
     } else {
         Err(TransactionError::Rejected(

@@ -49,7 +49,7 @@ impl UniqueIndex {
         let mut is_indexed = !self.is_sparse;
         for path in &self.paths {
             let mut found = Vec::new();
-            collect(crate::whole(document), &path.split('.').collect::<Vec<_>>(), &mut found);
+            collect_values(crate::whole(document), &path.split('.').collect::<Vec<_>>(), &mut found);
             is_indexed |= !found.is_empty();
             if found.is_empty() {
                 found.extend(DocumentKey::of_id(kind::NULL, &[]));
@@ -71,17 +71,18 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn collect(value: Element<'_>, path: &[&str], found: &mut Vec<DocumentKey>) {
+/// Adds the values at a path to `found`. As in an index, each element of an array is a value of its own.
+fn collect_values(value: Element<'_>, path: &[&str], found: &mut Vec<DocumentKey>) {
     match (value.kind, path) {
         (kind::ARRAY, _) => {
             for element in raw::elements(value.value).flatten() {
-                collect(element, path, found);
+                collect_values(element, path, found);
             }
         }
         (_, []) => found.extend(DocumentKey::of_id(value.kind, value.value)),
         (kind::DOCUMENT, [name, rest @ ..]) => {
             if let Ok(Some(field)) = raw::find(value.value, name) {
-                collect(field, rest, found);
+                collect_values(field, rest, found);
             }
         }
         _ => {}

@@ -116,10 +116,10 @@ impl Product {
         let intent = Intent::new(&serde_json::from_value(request).unwrap())?;
         let [since, until] = intent.selector.bounds().unwrap();
         let window = self.window(since, Ts::MAX);
-        let times = [since, until.min(self.end.ts), self.end.ts];
+        let until = until.min(self.end.ts);
 
         let (planned, lines) = with_lines(async |out| {
-            let planned = UndoPlan::read(self, &window, &intent, times, out).await?;
+            let planned = UndoPlan::read(self, &window, &intent, since, until, self.end.ts, out).await?;
             planned.announce(out).await.map(|()| planned)
         })
         .await;

@@ -15,7 +15,8 @@ impl<'a> Planner<'a> {
 
         // A collection that is gone, and whose creation and documents are all selected, needs nothing.
         for event in self.selected(Operation::Create) {
-            let is_gone = !self.names.contains_key(&event.collection) && !self.staying.contains_key(&event.collection);
+            let is_gone =
+                !self.names.contains_key(&event.collection) && !self.kept_renames.contains_key(&event.collection);
             if is_gone && !self.survey.with_kept_changes.contains(&event.collection) {
                 self.plan.fates.insert(event.collection, None);
             }
@@ -37,16 +38,17 @@ impl<'a> Planner<'a> {
         // A cluster shows a rename only later, so the documents that it brought cannot be read.
         let can_stay = self.end.members.len() == 1;
 
-        if event.is_of_temporary() {
+        // `$out` builds a temporary collection and renames it over its target. There is no old name to go back to.
+        if event.changes_temporary_collection() {
             if replaces && can_stay && (current == Some(new) || is_dropped) {
-                self.staying.insert(uuid, event);
+                self.kept_renames.insert(uuid, event);
                 return;
             }
             self.plan.fates.insert(uuid, None);
             if current.is_some() {
                 let detail = "it is the result of $out or a similar command; save what was written to it since, drop \
                               it, and run the undo again";
-                self.conflict(new, detail.to_owned());
+                self.add_conflict(new, detail.to_owned());
             }
             return;
         }
@@ -57,26 +59,29 @@ impl<'a> Planner<'a> {
             return;
         }
 
+        // The collection should keep its new name if applications have used either name since. The old name is then refilled.
         let last_write = self.survey.written_until.get(&uuid);
         let has_later_writes = last_write.is_some_and(|last| *last > event.at);
         let is_old_name_reused = self
             .holder(old)
-            .is_some_and(|holder| self.is_new(holder, old, event.at));
+            .is_some_and(|holder| self.was_created_as(holder, old, event.at));
         let has_one_old_name = renames
             .iter()
             .all(|other| other.collection != uuid || other.namespace == *old);
         let should_stay = has_one_old_name && (has_later_writes || is_old_name_reused);
 
-        if new.owner().is_some() || (replaces && definition_before(event).is_ok_and(is_encrypted)) {
-            // A compaction or a restore has renamed it, and what it belongs to cannot go back with it.
+        let is_part_of_another = new.owner().is_some();
+        let is_encrypted_replacement = replaces && definition_before(event).is_ok_and(is_encrypted);
+        if is_part_of_another || is_encrypted_replacement {
+            // A compaction or a restore has renamed it, and the collections that belong with it cannot go back too.
             self.plan.fates.insert(uuid, None);
             let detail = format!(
                 "its parts cannot be renamed back one by one; {}",
                 self.restore_advice(new)
             );
-            self.conflict(new, detail);
+            self.add_conflict(new, detail);
         } else if should_stay && !is_dropped && !replaces {
-            self.staying.insert(uuid, event);
+            self.kept_renames.insert(uuid, event);
             if current == Some(new) {
                 let handle = in_mongosh(new);
                 let reason = if has_later_writes {
@@ -85,19 +90,20 @@ impl<'a> Planner<'a> {
                     "its old name is in use"
                 };
                 let detail = format!("{reason}, so its documents are copied to {old}; afterwards run {handle}.drop()");
-                self.conflict(new, detail);
+                self.add_conflict(new, detail);
             }
         } else if should_stay && current == Some(new) && can_stay && replaces {
-            self.staying.insert(uuid, event);
+            // The undo turns its documents back into those of the collection that it replaced.
+            self.kept_renames.insert(uuid, event);
         } else if current != Some(new) {
             let detail = format!("it was dropped or renamed again after its rename from {old}");
-            self.conflict(new, detail);
+            self.add_conflict(new, detail);
         } else if has_later_writes {
             let restore = self.restore_advice(old);
-            self.conflict(new, format!("a rename back would carry later writes away; {restore}"));
+            self.add_conflict(new, format!("a rename back would carry later writes away; {restore}"));
         } else if self.holder(old).is_some() {
             let detail = format!("its old name {old} is in use; rename that collection, and run the undo again");
-            self.conflict(new, detail);
+            self.add_conflict(new, detail);
         } else {
             self.plan.first.push(Action::Rename(new.clone(), old.clone()));
             self.names.insert(uuid, old);

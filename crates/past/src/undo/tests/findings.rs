@@ -353,7 +353,7 @@ fn a_history_beyond_the_memory_keeps_its_counts_and_its_accident() {
         login.origin.as_mut().unwrap().number = number;
         activity.add(&login, true, Cause::Client).unwrap();
     }
-    activity.settle();
+    activity.sort_marks();
     assert!(activity.series[0].marks.len() < 700_000);
 
     let all = Selection::default();
