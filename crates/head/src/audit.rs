@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_model::limits;
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 
 use crate::collection::Layer;
@@ -44,37 +44,21 @@ impl AddAssign for Audited {
 
 /// Reads every interior node of a layer, checks that the blockstore has every leaf, and reads those of the sample.
 /// It is an error if the counts of parents and children differ.
-pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sample) -> Result<Audited, HeadError> {
+pub(crate) async fn audit_layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sample) -> Result<Audited, HeadError> {
     let mut audited = Audited::default();
-    // The sampled leaves that are not requested yet, and the batches of those that are.
-    let mut batch = Vec::new();
-    let mut requested = VecDeque::new();
-    // The nodes still to visit; at most one node's children per level.
-    let mut to_visit = vec![(layer.root.level, layer.root.entry())];
-    // The next parents of leaves, which are read together.
-    let mut parents = VecDeque::new();
+    let mut verifier = LeafVerifier::default();
+    // A depth-first walk, so this has at most one node's children for each level.
+    let mut to_visit = vec![Unvisited::new(layer.root.level, layer.root.entry())];
 
-    while let Some((level, entry)) = to_visit.pop() {
+    while let Some(Unvisited { level, entry, block }) = to_visit.pop() {
         if level > 0 {
-            if parents.is_empty() {
-                let siblings = to_visit.iter().rev().take_while(|(other, _)| (level, *other) == (1, 1));
-                let ids = siblings
-                    .take(limits::VALIDATE_LEAVES_AT_ONCE)
-                    .map(|(_, sibling)| sibling.id);
-                let ids: Vec<_> = std::iter::once(entry.id).chain(ids).collect();
-                parents = try_join_all(ids.into_iter().map(|id| blocks.get(id))).await?.into();
-            }
-
-            let invalid_node = |error| HeadError::Node {
-                id: entry.id,
-                fault: error,
+            let block = match block {
+                Some(block) => block,
+                None => read_with_siblings(blocks, level, &entry, &mut to_visit).await?,
             };
-            if let Node::Interior(node) =
-                Node::decode(parents.pop_front().unwrap_or_default(), level).map_err(invalid_node)?
-            {
-                let below: u64 = node.children.iter().map(|child| child.records).sum();
-                check_count(&entry, below)?;
-                to_visit.extend(node.children.into_iter().map(|child| (level - 1, child)));
+            if let Node::Interior(node) = decode(&entry, block, level)? {
+                check_count(&entry, node.children.iter().map(|child| child.records).sum())?;
+                to_visit.extend(node.children.into_iter().map(|child| Unvisited::new(level - 1, child)));
             }
             continue;
         }
@@ -85,28 +69,97 @@ pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sampl
         audited.records += entry.records;
 
         if (sample.offset + audited.leaves).is_multiple_of(sample.one_in.max(1)) {
-            // At most one large leaf is in memory.
-            let is_large = entry.bytes > limits::LEAF_MAX_BYTES as u64;
-            batch.push(entry);
             audited.leaves_read += 1;
-            if is_large || batch.len() == limits::VALIDATE_LEAVES_AT_ONCE {
-                let reading = blocks.read_ahead(batch.iter().map(|leaf| leaf.id).collect());
-                requested.push_back((std::mem::take(&mut batch), reading));
-                let kept = if is_large { 0 } else { limits::VALIDATE_BATCHES_AHEAD };
-                for (leaves, reading) in requested.drain(..requested.len().saturating_sub(kept)) {
-                    verify(blocks, &leaves, reading.await).await?;
-                }
-            }
+            verifier.add(blocks, entry).await?;
         }
         audited.leaves += 1;
     }
 
-    verify(blocks, &batch, Vec::new()).await?;
-    for (leaves, reading) in requested {
-        verify(blocks, &leaves, reading.await).await?;
-    }
+    verifier.finish(blocks).await?;
     check_count(&layer.root.entry(), audited.records)?;
     Ok(audited)
+}
+
+/// A node that the audit has not reached yet.
+struct Unvisited {
+    level: u8,
+    entry: Entry,
+    /// Its bytes, if they were read together with a sibling.
+    block: Option<Bytes>,
+}
+
+impl Unvisited {
+    fn new(level: u8, entry: Entry) -> Unvisited {
+        Unvisited {
+            level,
+            entry,
+            block: None,
+        }
+    }
+}
+
+/// Reads an interior node. Parents of leaves are many, so the next siblings of one are read with it, and stored in `to_visit`.
+async fn read_with_siblings(
+    blocks: &Arc<dyn Blocks>,
+    level: u8,
+    entry: &Entry,
+    to_visit: &mut [Unvisited],
+) -> Result<Bytes, HeadError> {
+    let mut ids = vec![entry.id];
+    if level == 1 {
+        let siblings = to_visit.iter().rev().take_while(|next| next.level == 1);
+        ids.extend(
+            siblings
+                .take(limits::VALIDATE_LEAVES_AT_ONCE)
+                .map(|sibling| sibling.entry.id),
+        );
+    }
+
+    let mut read = try_join_all(ids.into_iter().map(|id| blocks.get(id))).await?;
+    let own_block = read.remove(0);
+    for (sibling, block) in to_visit.iter_mut().rev().zip(read) {
+        sibling.block = Some(block);
+    }
+    Ok(own_block)
+}
+
+/// Verifies the sampled leaves in batches, a few of which are read ahead.
+#[derive(Default)]
+struct LeafVerifier {
+    /// The leaves that are not requested yet.
+    batch: Vec<Entry>,
+    /// The batches that are being read, oldest first.
+    requested: VecDeque<(Vec<Entry>, Reading)>,
+}
+
+impl LeafVerifier {
+    async fn add(&mut self, blocks: &Arc<dyn Blocks>, leaf: Entry) -> Result<(), HeadError> {
+        let is_large = leaf.bytes > limits::LEAF_MAX_BYTES as u64;
+        self.batch.push(leaf);
+        if !is_large && self.batch.len() < limits::VALIDATE_LEAVES_AT_ONCE {
+            return Ok(());
+        }
+
+        let reading = blocks.read_ahead(self.batch.iter().map(|leaf| leaf.id).collect());
+        self.requested.push_back((std::mem::take(&mut self.batch), reading));
+
+        // A large leaf is verified at once, so that at most one is in memory.
+        let batches_ahead = if is_large { 0 } else { limits::VALIDATE_BATCHES_AHEAD };
+        while self.requested.len() > batches_ahead
+            && let Some((leaves, reading)) = self.requested.pop_front()
+        {
+            verify(blocks, &leaves, reading.await).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(self, blocks: &Arc<dyn Blocks>) -> Result<(), HeadError> {
+        verify(blocks, &self.batch, Vec::new()).await?;
+        for (leaves, reading) in self.requested {
+            verify(blocks, &leaves, reading.await).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Verifies leaves. Those that were not read ahead are read now.
@@ -124,14 +177,18 @@ async fn verify_leaf(blocks: &Arc<dyn Blocks>, entry: &Entry, raw: Option<Bytes>
         None => blocks.get(entry.id).await?,
     };
 
-    let invalid_node = |error| HeadError::Node {
-        id: entry.id,
-        fault: error,
-    };
-    match Node::decode(raw, 0).map_err(invalid_node)? {
+    match decode(entry, raw, 0)? {
         Node::Leaf(leaf) => check_count(entry, leaf.len() as u64),
         Node::Interior(_) => Ok(()),
     }
+}
+
+/// Decodes a node. A block of another level is an error, so the result is a leaf exactly if `level` is 0.
+fn decode(entry: &Entry, block: Bytes, level: u8) -> Result<Node, HeadError> {
+    Node::decode(block, level).map_err(|error| HeadError::Node {
+        id: entry.id,
+        fault: error,
+    })
 }
 
 fn check_count(entry: &Entry, records: u64) -> Result<(), HeadError> {
@@ -177,14 +234,14 @@ mod tests {
             let memory = Arc::new(MemoryBlocks::new());
             let blocks: Arc<dyn Blocks> = memory.clone();
             let tree = tree(&memory, 10_000).await;
-            let all = layer(&blocks, &tree, one_in(1, 0)).await.unwrap();
+            let all = audit_layer(&blocks, &tree, one_in(1, 0)).await.unwrap();
             assert_eq!((all.records, all.leaves_read), (10_000, all.leaves));
-            let some = layer(&blocks, &tree, one_in(4, 0)).await.unwrap();
+            let some = audit_layer(&blocks, &tree, one_in(4, 0)).await.unwrap();
             assert_eq!((some.records, some.leaves), (all.records, all.leaves));
             assert_eq!(some.leaves_read, all.leaves.div_ceil(4));
             let small = self::tree(&memory, 1).await;
             for (offset, read) in [(0, 1), (1, 0), (3, 0), (4, 1)] {
-                let audited = layer(&blocks, &small, one_in(4, offset)).await.unwrap();
+                let audited = audit_layer(&blocks, &small, one_in(4, offset)).await.unwrap();
                 assert_eq!((audited.records, audited.leaves_read), (1, read));
             }
         });
@@ -206,7 +263,7 @@ mod tests {
             }
             let blocks: Arc<dyn Blocks> = elsewhere;
             assert!(matches!(
-                layer(&blocks, &tree, one_in(u64::MAX, 0)).await,
+                audit_layer(&blocks, &tree, one_in(u64::MAX, 0)).await,
                 Err(HeadError::Store(StoreError::NotFound(_)))
             ));
         });
@@ -233,7 +290,7 @@ mod tests {
                     writer.append(0, entry).await.unwrap();
                 }
                 let root = writer.finish().await.unwrap().unwrap();
-                let audited = layer(&blocks, &Layer { root, plain: true }, one_in(1, 0)).await;
+                let audited = audit_layer(&blocks, &Layer { root, plain: true }, one_in(1, 0)).await;
                 assert!(
                     matches!(
                         audited,
@@ -257,7 +314,7 @@ mod tests {
             let mut tree = tree(&memory, 1000).await;
             tree.root.records += 1;
             assert!(matches!(
-                layer(&blocks, &tree, one_in(1, 0)).await,
+                audit_layer(&blocks, &tree, one_in(1, 0)).await,
                 Err(HeadError::Count { .. })
             ));
         });

@@ -29,7 +29,7 @@ use crate::tree::{self, Cursor, Expected, Position, Root, TreeWriter};
 use crate::yield_budget::YieldBudget;
 
 /// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
-const INTERLEAVED_OVER: usize = 8;
+const OVERLAPPING_RUNS_MAX: usize = 8;
 
 /// A range of keys. The default has all keys.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ pub struct SlicePayload {
 pub struct Built {
     /// The layer; `None` when there are no documents.
     pub layer: Option<Layer>,
-    /// In a capped collection, the place of the next new document.
+    /// In a capped collection, the place of the next new document: its number in the order of insertion.
     pub next_place: u64,
 }
 
@@ -104,7 +104,7 @@ impl Builder {
             let slice = &slices[item.piece];
             let place = first_place(slice.number) + u64::from(item.at);
             value.clear();
-            stack::bottom(slice.payload.slice_ref(item.document), place, capped).encode(&mut value);
+            stack::bottom_record(slice.payload.slice_ref(item.document), place, capped).encode(&mut value);
             writer.add(item.key, &value).await?;
             yield_budget.step().await;
         }
@@ -158,12 +158,12 @@ impl Builder {
 
     /// Divides the keys of these runs into ranges that take about equally long to merge: a single one, unless runs interleave.
     pub async fn ranges(&self, runs: &[SortedRun]) -> Result<Vec<KeyRange>, HeadError> {
-        let interleaved = overlapping(runs.to_vec())
+        let interleaved = group_overlapping(runs.to_vec())
             .into_iter()
-            .filter(|group| group.len() > INTERLEAVED_OVER);
+            .filter(|group| group.len() > OVERLAPPING_RUNS_MAX);
 
-        // Runs of random ids each span all keys, but those of a writer that lags overlap only their neighbours. So the distribution
-        // of the keys is sampled from many runs.
+        // Runs of random ids each span all keys, but those of a writer that lags overlap only their neighbours. So the
+        // distribution of the keys is sampled from many runs.
         let mut roots = Vec::from_iter(interleaved.flatten());
         roots.sort_by(|a, b| a.last.cmp(&b.last));
         let sample = roots.iter().step_by(roots.len().div_ceil(limits::MERGE_FAN_IN).max(1));
@@ -211,17 +211,18 @@ impl Builder {
         let first = range.start.clone().unwrap_or_default();
         runs.retain(|run| range.ends_after(&run.first) && run.root.as_ref().is_some_and(|root| root.last >= first));
 
-        let mut groups = overlapping(runs);
+        let mut groups = group_overlapping(runs);
+        // First shrink each group to as many runs as one merge can take.
         for roots in &mut groups {
             let mut at = 0;
             while let Some(adjacent) = next_merge(roots.len(), at) {
-                let merged = self.concatenated(&[roots[adjacent.clone()].to_vec()], &range).await?;
+                let merged = self.concatenate(&[roots[adjacent.clone()].to_vec()], &range).await?;
                 at = adjacent.start + 1;
                 roots.splice(adjacent, merged);
             }
         }
 
-        let root = self.concatenated(&groups, &range).await?;
+        let root = self.concatenate(&groups, &range).await?;
         Ok(SortedRun {
             root,
             first,
@@ -230,7 +231,7 @@ impl Builder {
     }
 
     /// One tree of these groups of runs; all keys of a group are below those of the next.
-    async fn concatenated(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
+    async fn concatenate(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
         if let ([group], KeyRange { start: None, end: None }) = (groups, range)
             && let [only] = &group[..]
         {
@@ -252,7 +253,7 @@ impl Builder {
         range: &KeyRange,
         yield_budget: &mut YieldBudget,
     ) -> Result<(), HeadError> {
-        let interleaves = runs.len() > INTERLEAVED_OVER;
+        let interleaves = runs.len() > OVERLAPPING_RUNS_MAX;
         let expected = if interleaves { Expected::All } else { Expected::Some };
         let mut cursors = tree::cursors(&self.blocks, runs.iter(), range.start.as_ref(), expected);
         // The first subtree of a cursor may begin before the range, and must not be taken whole.
@@ -296,7 +297,7 @@ fn next_merge(runs: usize, at: usize) -> Option<std::ops::Range<usize>> {
 /// Groups the runs whose ranges of keys overlap. The groups are in the order of their keys, and the runs of each keep theirs.
 ///
 /// A merge knows only the last key of a subtree, so it would read leaves of every run to find out that they do not overlap.
-fn overlapping(runs: Vec<SortedRun>) -> Vec<Vec<Root>> {
+fn group_overlapping(runs: Vec<SortedRun>) -> Vec<Vec<Root>> {
     let numbered = runs.into_iter().enumerate();
     let mut runs: Vec<(Bytes, usize, Root)> = numbered
         .filter_map(|(number, run)| Some((run.first, number, run.root?)))
@@ -327,6 +328,8 @@ fn end_place(slice: &SlicePayload) -> u64 {
 }
 
 /// Whether a tree would have these two leaves next to each other.
+///
+/// A leaf ends either by its own content, or because a large record follows, which gets a leaf of its own.
 fn are_neighbours(leaf: &ListedLeaf, next: &ListedLeaf) -> bool {
     let len = record_len(next.first.len(), next.entry.bytes as usize);
     leaf.entry.last < next.first

@@ -3,7 +3,15 @@
 //! The stack from bottom to top: layers (trees of records), frozen tables (waiting to be flushed), the active table.
 //! Higher ones are newer.
 //!
-//! A capped collection also keeps the order in which its documents were inserted. A document's *place* is its number in that order.
+//! A capped collection also keeps the order in which its documents were inserted. A document's *place* is its number in
+//! that order.
+//!
+//! The exact number of documents needs a merge of the stack, so there are cheaper counts for different purposes:
+//!
+//! * [`Collection::documents`] reads the root of the bottom layer, and is exact if there is nothing above that.
+//! * `running_amount` follows the oplog, and images store it. It is unknown after a change that cannot be counted.
+//! * `estimated_documents` follows the oplog too, but is never unknown. It shows mass deletions; see [`crate::live`].
+//! * `tally` takes the place of the tables in a head that was opened without the documents of this collection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,24 +61,25 @@ pub struct Collection {
     /// Set if the documents are only counted: the changes since the head was opened.
     pub(crate) tally: Option<Tally>,
     /// About how many documents it has, counted from the oplog.
-    pub(crate) documents: u64,
-    /// The running count of its documents and bytes, kept from the oplog; `None` after a change whose effect on that is not known.
-    /// See [`Collection::amount`].
-    pub(crate) running: Option<Amount>,
+    pub(crate) estimated_documents: u64,
+    /// The running count of its documents and bytes, kept from the oplog; `None` after a change whose effect on that is not
+    /// known. See [`Collection::amount`].
+    pub(crate) running_amount: Option<Amount>,
     /// Whether it is included in [`crate::live::Live`].
     pub(crate) is_live: bool,
     /// Unique within the head, and renewed when the collection is cleared. The result of a job for another generation
     /// is dropped.
     pub(crate) generation: u64,
-    /// The state of a capped collection whenever its source began to log removals. It is kept until the documents that
-    /// the source had removed by then are found; see [`crate::Head::trim_capped`].
-    pub(crate) held: Vec<Collection>,
+    /// Copies of a capped collection from the moments at which its source was upgraded to a version that logs evictions. They
+    /// show which documents the source had silently evicted before; see [`crate::Head::trim_capped`].
+    pub(crate) untrimmed_states: Vec<Collection>,
+    /// What the last compaction found, so that the next does not repeat its work.
     pub(crate) surveyed: Surveyed,
     /// How many layers it had when it was opened or last cleared.
     pub(crate) inherited: usize,
-    /// Lost subtrees that scans and lookups take for empty, while their ranges are read from the source again. A change that
-    /// no longer fits its document then gives no document. Set only during a call; see [`crate::Head::as_if_without`].
-    pub(crate) omitted: Option<Arc<BTreeSet<BlockId>>>,
+    /// Lost subtrees that scans and lookups treat as empty, while a repair reads their ranges from the source again. If an update
+    /// then cannot be applied, its document counts as absent. Set only during [`crate::Head::as_if_without`].
+    pub(crate) lost_subtrees: Option<Arc<BTreeSet<BlockId>>>,
 }
 
 /// How many documents a collection has, and about how many bytes of BSON.
@@ -117,11 +126,11 @@ pub(crate) struct Tally {
     /// The change in the number of documents.
     pub documents: i64,
     /// Bytes of the documents that were written.
-    pub written: u64,
+    pub written_bytes: u64,
     /// The number of documents that were written.
-    pub writes: u64,
+    pub written_documents: u64,
     /// Whether the source may have removed documents of a capped collection before it began to log that.
-    pub fell_out: bool,
+    pub may_have_unlogged_evictions: bool,
 }
 
 /// A collection's definition and layers, without what is in memory.
@@ -180,11 +189,11 @@ impl Collection {
         } = definition;
         Collection {
             capped: is_capped(&options),
-            documents: amount.map_or_else(
+            estimated_documents: amount.map_or_else(
                 || layers.iter().map(|layer| layer.root.records).sum(),
                 |known| known.documents,
             ),
-            running: amount,
+            running_amount: amount,
             is_partial,
             omitted_inserts: 0,
             is_live: false,
@@ -200,8 +209,8 @@ impl Collection {
             active: Table::default(),
             tally: None,
             generation,
-            held: Vec::new(),
-            omitted: None,
+            untrimmed_states: Vec::new(),
+            lost_subtrees: None,
             surveyed: Surveyed::default(),
         }
     }
@@ -253,7 +262,7 @@ impl Collection {
     }
 
     /// Whether its documents are kept. Otherwise they are only counted, and cannot be read.
-    pub fn has_documents(&self) -> bool {
+    pub fn keeps_documents(&self) -> bool {
         self.tally.is_none()
     }
 
@@ -264,7 +273,7 @@ impl Collection {
 
     /// Whether users made it. The server makes temporary ones itself, as for `$out` before it replaces another
     /// collection.
-    pub(crate) fn is_users(&self) -> bool {
+    pub(crate) fn is_user_collection(&self) -> bool {
         is_users(&self.namespace) && !is_temporary(&self.options).unwrap_or(false)
     }
 
@@ -289,7 +298,7 @@ impl Collection {
         if self.is_settled() {
             Some(Amount::of_bottom(&self.layers, self.capped))
         } else {
-            self.running
+            self.running_amount
         }
     }
 
@@ -301,7 +310,7 @@ impl Collection {
     /// Adds a record of a document. `running` is the collection's amount with it, if that is known. Returns by how many bytes the
     /// memory grew.
     pub(crate) fn put(&mut self, key: Bytes, record: Record, running: Option<Amount>) -> Result<isize, DiffError> {
-        self.running = running;
+        self.running_amount = running;
         let before = self.active.bytes();
         self.active.put(key, record)?;
         let grown = self.active.bytes() as isize - before as isize;
@@ -329,28 +338,28 @@ impl Collection {
         }
     }
 
-    /// Keeps the present state of a capped collection. Only this state shows which documents the source has removed,
-    /// and the next entries change it.
-    pub(crate) fn hold(&mut self) {
+    /// Saves a copy of a capped collection in `untrimmed_states`, before further entries hide which documents the
+    /// source has evicted.
+    pub(crate) fn save_untrimmed_state(&mut self) {
         if let Some(tally) = &mut self.tally {
-            tally.fell_out = true;
+            tally.may_have_unlogged_evictions = true;
             return;
         }
 
         self.freeze();
-        let mut held = Collection::new(self.definition(), self.generation);
-        held.frozen.clone_from(&self.frozen);
-        self.held.push(held);
+        let mut copy = Collection::new(self.definition(), self.generation);
+        copy.frozen.clone_from(&self.frozen);
+        self.untrimmed_states.push(copy);
     }
 
-    /// Removes all documents.
+    /// Removes all documents. The running amount needs no reset, since an empty collection is settled.
     pub(crate) fn clear(&mut self, generation: u64) {
-        self.held.clear();
+        self.untrimmed_states.clear();
         self.layers.clear();
         self.frozen.clear();
         self.active = Table::default();
         self.tally = self.tally.map(|_| Tally::default());
-        self.documents = 0;
+        self.estimated_documents = 0;
         self.generation = generation;
         self.surveyed = Surveyed::default();
         self.inherited = 0;

@@ -44,7 +44,7 @@ pub struct CompactionJob {
 enum Scope {
     /// All, at any cost.
     Forced,
-    /// All if that is cheap, and otherwise a tier. With changes of up to `costly_bytes` it is taken to be too costly.
+    /// All if that is cheap, and otherwise a tier. See [`Surveyed`] for the fields.
     ByCost { costly_bytes: u64, stuck_layers: usize },
     /// The layers from the index `from` up.
     Tier { from: usize },
@@ -58,7 +58,8 @@ pub(crate) struct Surveyed {
     /// Up to so many bytes of change, no further survey is made. A survey reads a part of all changes, so one after every
     /// flush would cost the square of their number.
     pub costly_bytes: u64,
-    /// Tiers leave out this many of the lowest layers. Merged, their updates of a missing or lost document exceed a block.
+    /// Merges of tiers skip this many of the lowest layers, because together their updates of one document would exceed a block.
+    /// That happens if the document itself is missing or lost, so that the updates cannot be applied.
     pub stuck_layers: usize,
 }
 
@@ -151,7 +152,7 @@ impl CompactionJob {
         }
 
         let fixed = fixed.max(collection.surveyed.stuck_layers);
-        let from = tier(&collection.layers, fixed)?;
+        let from = due_tier_start(&collection.layers, fixed)?;
         Some(CompactionJob::of(collection, Scope::Tier { from }))
     }
 
@@ -171,7 +172,7 @@ impl CompactionJob {
     }
 
     /// How many of the lowest layers of its collection no other job may take while it runs.
-    pub(crate) fn reserved(&self, collection: &Collection) -> usize {
+    pub(crate) fn reserved_layers(&self, collection: &Collection) -> usize {
         let is_newest = |layer: &Layer| Some(layer) == self.layers.last();
         collection.layers.iter().rposition(is_newest).map_or(0, |at| at + 1)
     }
@@ -215,6 +216,7 @@ impl CompactionJob {
                 (Outcome::Unchanged, Scope::Tier { from }) => from,
                 (Outcome::Unchanged, _) => 0,
             };
+            // If a full compaction was too costly, the next survey waits until the changes have grown by a fraction.
             let costly_bytes = match self.scope {
                 Scope::Tier { .. } => None,
                 _ if matches!(outcome, Outcome::Merged(_)) && from == 0 => Some(0),
@@ -252,7 +254,7 @@ impl CompactionJob {
 
         let from = match self.scope {
             Scope::Tier { from } => Some(from),
-            Scope::ByCost { stuck_layers, .. } => tier(&self.layers, stuck_layers),
+            Scope::ByCost { stuck_layers, .. } => due_tier_start(&self.layers, stuck_layers),
             Scope::Forced => None,
         };
         let Some(from) = from else {
@@ -307,7 +309,7 @@ impl CompactionJob {
 
     /// The layers from `from` on, merged into one. If that includes the bottom, the result has whole documents only.
     async fn merge_from(&self, blocks: &Arc<dyn Blocks>, from: usize, expected: Expected) -> Result<Merged, HeadError> {
-        let settle = from == 0;
+        let is_full = from == 0;
         let layers = &self.layers[from..];
         let mut writer = TreeWriter::new(blocks.clone());
         let mut merge = merge(blocks, layers, expected);
@@ -317,9 +319,10 @@ impl CompactionJob {
         let mut has_read_below = false;
 
         loop {
-            let take =
-                |run: usize, level, entry: &_| (!settle || layers[run].plain) && writer.could_reuse(level, entry);
-            match merge.next(take).await? {
+            // The records of a layer are copied as they are, unless a full compaction must turn them into whole documents.
+            let can_take_whole =
+                |run: usize, level, entry: &_| (!is_full || layers[run].plain) && writer.could_reuse(level, entry);
+            match merge.next(can_take_whole).await? {
                 None => break,
                 Some(Step::Subtree { level, entry, .. }) => {
                     writer.reuse(level, &entry).await?;
@@ -328,7 +331,7 @@ impl CompactionJob {
                     key,
                     oldest: (run, Value::Stored(stored)),
                     newer,
-                }) if newer.is_empty() && (!settle || layers[run].plain) => {
+                }) if newer.is_empty() && (!is_full || layers[run].plain) => {
                     writer.add(key, &stored).await?;
                 }
                 Some(Step::Record {
@@ -336,10 +339,12 @@ impl CompactionJob {
                     oldest: (_, oldest),
                     newer,
                 }) => {
-                    let mut record = stack::composed(self.collection, &key, oldest, newer)?;
-                    if settle {
-                        match stack::settled(self.collection, &key, record)? {
-                            ResolvedRecord::Document { doc, place } => record = stack::bottom(doc, place, self.capped),
+                    let mut record = stack::compose_all(self.collection, &key, oldest, newer)?;
+                    if is_full {
+                        match stack::resolve(self.collection, &key, record)? {
+                            ResolvedRecord::Document { doc, place } => {
+                                record = stack::bottom_record(doc, place, self.capped)
+                            }
                             ResolvedRecord::Absent => continue,
                             ResolvedRecord::Missing(_) => {
                                 missing.push(self.missing(key));
@@ -347,7 +352,7 @@ impl CompactionJob {
                             }
                         }
                     } else if is_busy(&record)
-                        && let Some(whole) = self.as_whole(blocks, from, &key, &record).await?
+                        && let Some(whole) = self.apply_to_lower_layers(blocks, from, &key, &record).await?
                     {
                         tracing::trace!(target: "mark", "head: a busy document was written whole");
                         record = whole;
@@ -362,7 +367,7 @@ impl CompactionJob {
             yield_budget.step().await;
         }
 
-        let plain = settle || layers.iter().all(|layer| layer.plain);
+        let plain = is_full || layers.iter().all(|layer| layer.plain);
         let root = writer.finish().await?;
         Ok(Merged {
             from,
@@ -374,7 +379,7 @@ impl CompactionJob {
 
     /// Applies updates to their document in the layers below `from`. Returns `None` if the updates are smaller than the result,
     /// or if the document is missing, lost or does not fit them: a full compaction or a check reports that.
-    async fn as_whole(
+    async fn apply_to_lower_layers(
         &self,
         blocks: &Arc<dyn Blocks>,
         from: usize,
@@ -387,7 +392,7 @@ impl CompactionJob {
         };
         let below = stream::iter((0..from).rev()).then(find);
 
-        match stack::completed(self.collection, key, vec![updates.clone()], below).await {
+        match stack::compose_newest(self.collection, key, vec![updates.clone()], below).await {
             Ok(Some(Record::Changes(_))) | Err(HeadError::Change { .. }) => Ok(None),
             Ok(whole) => Ok(whole.filter(|whole| whole.weight() < updates.weight())),
             Err(error) if error.is_loss() => Ok(None),
@@ -405,11 +410,12 @@ impl CompactionJob {
     }
 }
 
+/// Whether a document has so many pending updates that it may be smaller than they are.
 fn is_busy(record: &Record) -> bool {
     matches!(record, Record::Changes(_)) && record.weight() >= limits::BUSY_DOCUMENT_BYTES
 }
 
-fn tier(layers: &[Layer], fixed: usize) -> Option<usize> {
+fn due_tier_start(layers: &[Layer], fixed: usize) -> Option<usize> {
     tiers::due_from(&Vec::from_iter(layers.iter().map(|layer| layer.root.bytes)), fixed)
 }
 

@@ -64,15 +64,17 @@ impl<'a> Lookup<'a> {
         let mut record = Record::Deleted;
         for layer in &mut self.layers {
             let found = layer.find_with(key, |id| prefetch.block(id)).await;
-            if let Some(value) = found.map_err(|error| error.at(uuid, self.namespace, layer.hole().as_ref()))? {
-                record = stack::compose(uuid, key, record, stack::decoded(uuid, &value)?)?;
+            if let Some(value) =
+                found.map_err(|error| error.with_lost_range(uuid, self.namespace, layer.hole().as_ref()))?
+            {
+                record = stack::compose(uuid, key, record, stack::decode(uuid, &value)?)?;
             }
         }
         for newer in self.tables.iter().filter_map(|table| table.get(key)) {
             record = stack::compose(uuid, key, record, newer.clone())?;
         }
 
-        Ok(match stack::settled(uuid, key, record)? {
+        Ok(match stack::resolve(uuid, key, record)? {
             ResolvedRecord::Document { doc, .. } => Some(doc),
             ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
         })
@@ -105,10 +107,11 @@ impl Candidates {
             _ => 0,
         };
         let tables = states.iter().flatten().flat_map(|state| &state.tables[shared..]);
-        let records = tables.flat_map(|table| Table::from(table, None));
+        let records = tables.flat_map(|table| table.iter_from(None));
         self.in_memory
             .extend(records.map(|(key, _)| Bytes::copy_from_slice(key)));
 
+        // The sides of a pair are interchangeable, since only the keys at which they differ matter.
         let mut stacks = states.map(|state| state.map(Lookup::into_sides).unwrap_or_default().into_iter());
         loop {
             let (old, new) = match stacks.each_mut().map(Iterator::next) {

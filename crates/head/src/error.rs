@@ -133,7 +133,12 @@ impl HeadError {
     }
 
     /// Names the documents of this collection that were to be read, if the error is the loss of the block at `hole`.
-    pub(crate) fn at(self, collection: CollectionUuid, namespace: &Namespace, hole: Option<&Hole>) -> HeadError {
+    pub(crate) fn with_lost_range(
+        self,
+        collection: CollectionUuid,
+        namespace: &Namespace,
+        hole: Option<&Hole>,
+    ) -> HeadError {
         let (cause, hole) = match (&self, hole) {
             (HeadError::Store(StoreError::Damaged { key, detail }), Some(hole)) => (format!("{key}: {detail}"), hole),
             (HeadError::Store(StoreError::NotFound(key)), Some(hole)) => (format!("{key} is missing"), hole),

@@ -8,7 +8,7 @@ use headwater_store::blocks::Blocks;
 
 use crate::collection::Layer;
 use crate::error::HeadError;
-use crate::memtable::{Held, Table};
+use crate::memtable::{RecordRef, Table};
 use crate::tree::TreeWriter;
 use crate::yield_budget::YieldBudget;
 
@@ -58,7 +58,7 @@ async fn write(
     let mut writer = TreeWriter::new(blocks.clone());
     let mut value = Vec::new();
     let mut plain = true;
-    for (key, record) in table.from(None) {
+    for (key, record) in table.iter_from(None) {
         plain &= is_plain(record);
         value.clear();
         record.encode(&mut value);
@@ -69,10 +69,10 @@ async fn write(
 }
 
 /// Whether the record is a whole document, as in a bottom layer.
-fn is_plain(record: Held<'_>) -> bool {
+fn is_plain(record: RecordRef<'_>) -> bool {
     match record {
-        Held::Document(_) => true,
-        Held::Record(Record::Document { place, .. }) => !matches!(place, CappedOrder::Fresh(_)),
-        Held::Record(Record::Deleted | Record::Changes(_)) => false,
+        RecordRef::Document(_) => true,
+        RecordRef::Record(Record::Document { place, .. }) => !matches!(place, CappedOrder::Fresh(_)),
+        RecordRef::Record(Record::Deleted | Record::Changes(_)) => false,
     }
 }

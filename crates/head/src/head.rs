@@ -86,7 +86,9 @@ pub struct Head {
     purges: Option<Purges>,
     /// The memory of all tables together; see [`Head::memtable_bytes`].
     memory: usize,
-    next_generation: u64,
+    /// The last generation that was given to a collection.
+    last_generation: u64,
+    /// Whether an entry failed half-way; see [`HeadError::Broken`].
     broken: bool,
     /// See [`Head::count_for_images`].
     stores_amounts: bool,
@@ -132,7 +134,7 @@ impl Head {
             live: Live::default(),
             purges: None,
             memory: 0,
-            next_generation: 0,
+            last_generation: 0,
             broken: false,
             stores_amounts: false,
             unknown: UnknownCollections::default(),
@@ -174,7 +176,7 @@ impl Head {
         head.learn_compatibility().await?;
         if was_unlogged && head.interpreter.source().logs_capped_overflow() {
             // Capped collections were not trimmed yet when the source was upgraded.
-            head.hold_capped();
+            head.save_untrimmed_states();
         }
         Ok(head)
     }
@@ -210,8 +212,8 @@ impl Head {
     }
 
     fn new_generation(&mut self) -> u64 {
-        self.next_generation += 1;
-        self.next_generation
+        self.last_generation += 1;
+        self.last_generation
     }
 
     /// Removes a collection, for example one that was dropped while it was scanned.
@@ -226,7 +228,10 @@ impl Head {
         let is_purged = |purges: &Purges| purges(collection.namespace());
         // A compaction empties and drops the state of an encrypted collection.
         let is_state = collection.namespace().encrypted_owner().is_some();
-        collection.is_users() && !is_state && !collection.is_partial && !self.purges.as_ref().is_some_and(is_purged)
+        collection.is_user_collection()
+            && !is_state
+            && !collection.is_partial
+            && !self.purges.as_ref().is_some_and(is_purged)
     }
 
     /// Counts of the users' data at the source, without collections that they empty on purpose.
@@ -242,7 +247,8 @@ impl Head {
     /// Whether the head may have documents of this collection that the source has removed without an entry; see
     /// [`Head::trim_capped`].
     pub fn awaits_trim(&self, collection: &Collection) -> bool {
-        collection.is_capped() && (!self.interpreter.source().logs_capped_overflow() || !collection.held.is_empty())
+        collection.is_capped()
+            && (!self.interpreter.source().logs_capped_overflow() || !collection.untrimmed_states.is_empty())
     }
 
     /// The collections whose documents were changed since the last call, although the head does not have them. Such
@@ -299,6 +305,7 @@ impl Head {
             self.follow_filter(parsed)?;
         }
         if at.ts <= self.begin_applying.ts {
+            // The scan has this entry's effects already. It matters only as a part of a transaction that commits later.
             self.interpreter.remember(&entry)?;
         } else {
             let before = self.interpreter.source();
@@ -383,7 +390,7 @@ impl Head {
         if collection.is_partial {
             return Err(HeadError::Partial(collection.namespace().clone()));
         }
-        if !collection.has_documents() {
+        if !collection.keeps_documents() {
             return Err(HeadError::OnlyCounted(collection.namespace().clone()));
         }
         Ok(collection)
@@ -414,7 +421,7 @@ impl Head {
     pub async fn audit(&self, uuid: CollectionUuid, sample: Sample) -> Result<Audited, HeadError> {
         let mut audited = Audited::default();
         for layer in self.readable(uuid)?.layers() {
-            audited += audit::layer(&self.blocks, layer, sample).await?;
+            audited += audit::audit_layer(&self.blocks, layer, sample).await?;
         }
         Ok(audited)
     }
@@ -445,7 +452,7 @@ impl Head {
             Some(Record::Document { .. } | Record::Deleted) => return Ok(false),
             pending => pending,
         };
-        self.doubts.fetched(uuid, key.clone(), observed);
+        self.doubts.record_fetch(uuid, key.clone(), observed);
 
         let mut record = Record::Document {
             doc,

@@ -27,15 +27,26 @@ mod class {
     pub const MAX_KEY: u8 = 240;
 }
 
+/// The byte that follows [`class::NUMBER`].
+mod sign {
+    pub const NAN: u8 = 0;
+    pub const NEGATIVE: u8 = 1;
+    pub const ZERO: u8 = 2;
+    pub const POSITIVE: u8 = 3;
+}
+
+const OBJECT_ID_BYTES: usize = 12;
+
 /// `{_id: …}` with this key. `None` if the key holds a value that no client can query for (code with scope).
 pub(crate) fn of_key(key: &DocumentKey) -> Option<Bytes> {
     let mut reader = Reader { rest: &key.0 };
     let mut out = Vec::new();
     let document = Writer::begin(&mut out);
     let class = reader.byte()?;
-    member(&mut out, &mut reader, class, b"_id", 0)?;
+    write_element(&mut out, &mut reader, class, b"_id", 0)?;
     document.end(&mut out).ok()?;
 
+    // Encoding the result again guards against any difference between this decoder and the encoder.
     let same = DocumentKey::of_document(&out).is_ok_and(|found| found == *key);
     same.then(|| out.into())
 }
@@ -81,7 +92,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Writes one element, whose type class was read already.
-fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], depth: usize) -> Option<()> {
+fn write_element(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], depth: usize) -> Option<()> {
     if depth > headwater_model::limits::BSON_MAX_DEPTH {
         return None;
     }
@@ -109,40 +120,20 @@ fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], de
             simple(out, kind, &[&len[..], &text, &[0]].concat());
         }
         class::DOCUMENT | class::ARRAY => {
-            raw::name(
-                out,
-                if class == class::DOCUMENT {
-                    kind::DOCUMENT
-                } else {
-                    kind::ARRAY
-                },
-                name,
-            );
-            let inner = Writer::begin(out);
-            let mut index = 0u32;
-            loop {
-                match reader.byte()? {
-                    0 => break,
-                    member_class if class == class::DOCUMENT => {
-                        let name = reader.name()?;
-                        member(out, reader, member_class, name, depth + 1)?;
-                    }
-                    member_class => {
-                        member(out, reader, member_class, index.to_string().as_bytes(), depth + 1)?;
-                        index += 1;
-                    }
-                }
-            }
-            inner.end(out).ok()?;
+            let is_array = class == class::ARRAY;
+            raw::name(out, if is_array { kind::ARRAY } else { kind::DOCUMENT }, name);
+            write_children(out, reader, is_array, depth + 1)?;
         }
         class::BINARY => {
             let len = u32::from_be_bytes(reader.array()?);
+            // The subtype takes one more byte.
             let bytes = reader.take(usize::try_from(len).ok()?.checked_add(1)?)?;
             simple(out, kind::BINARY, &[&len.to_le_bytes()[..], bytes].concat());
         }
-        class::OBJECT_ID => simple(out, kind::OBJECT_ID, reader.take(12)?),
+        class::OBJECT_ID => simple(out, kind::OBJECT_ID, reader.take(OBJECT_ID_BYTES)?),
         class::BOOL => simple(out, kind::BOOL, reader.take(1)?),
         class::DATE => {
+            // A key has the sign bit flipped, so that negative dates sort first.
             let millis = u64::from_be_bytes(reader.array()?) ^ (1 << 63);
             simple(out, kind::DATE, &millis.to_le_bytes());
         }
@@ -154,7 +145,7 @@ fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], de
         }
         class::DB_POINTER => {
             let len = u32::from_be_bytes(reader.array()?);
-            let bytes = reader.take(usize::try_from(len).ok()?.checked_add(12)?)?;
+            let bytes = reader.take(usize::try_from(len).ok()?.checked_add(OBJECT_ID_BYTES)?)?;
             simple(out, kind::DB_POINTER, &[&len.to_le_bytes()[..], bytes].concat());
         }
         class::MAX_KEY => simple(out, kind::MAX_KEY, &[]),
@@ -163,14 +154,33 @@ fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], de
     Some(())
 }
 
+/// Writes a document or an array. In a key, a zero byte ends either, and the elements of an array have no names.
+fn write_children(out: &mut Vec<u8>, reader: &mut Reader<'_>, is_array: bool, depth: usize) -> Option<()> {
+    let document = Writer::begin(out);
+    for index in 0u32.. {
+        let class = reader.byte()?;
+        if class == 0 {
+            break;
+        }
+        if is_array {
+            write_element(out, reader, class, index.to_string().as_bytes(), depth)?;
+        } else {
+            let name = reader.name()?;
+            write_element(out, reader, class, name, depth)?;
+        }
+    }
+    document.end(out).ok()?;
+    Some(())
+}
+
 /// Type and value of a number, from the encoding in `headwater_oplog::key`.
 fn number(reader: &mut Reader<'_>) -> Option<(u8, Vec<u8>)> {
     let double = |x: f64| Some((kind::DOUBLE, x.to_le_bytes().to_vec()));
     let negative = match reader.byte()? {
-        0 => return double(f64::NAN),
-        1 => true,
-        2 => return double(0.0),
-        3 => false,
+        sign::NAN => return double(f64::NAN),
+        sign::NEGATIVE => true,
+        sign::ZERO => return double(0.0),
+        sign::POSITIVE => false,
         _ => return None,
     };
 
@@ -198,19 +208,19 @@ fn number(reader: &mut Reader<'_>) -> Option<(u8, Vec<u8>)> {
     whole_or_decimal(negative, coefficient, first_exponent + 1 - digits)
 }
 
+/// `±coefficient × 10^exponent`, if the exponent is not negative and the result fits.
+fn to_i64(negative: bool, coefficient: u128, exponent: i32) -> Option<i64> {
+    let scale = 10i128.checked_pow(u32::try_from(exponent).ok()?)?;
+    let magnitude = i128::try_from(coefficient).ok()?.checked_mul(scale)?;
+    i64::try_from(if negative { -magnitude } else { magnitude }).ok()
+}
+
 /// An int64 if the number fits, else a decimal.
 fn whole_or_decimal(negative: bool, mut coefficient: u128, mut exponent: i32) -> Option<(u8, Vec<u8>)> {
     const BIAS: i32 = 6176;
     const EXPONENT_MAX: i32 = 6111;
 
-    if let Some(scale) = u32::try_from(exponent)
-        .ok()
-        .and_then(|exponent| 10i128.checked_pow(exponent))
-        && let Some(whole) = i128::try_from(coefficient)
-            .ok()
-            .and_then(|number| number.checked_mul(scale))
-        && let Ok(whole) = i64::try_from(if negative { -whole } else { whole })
-    {
+    if let Some(whole) = to_i64(negative, coefficient, exponent) {
         return Some((kind::INT64, whole.to_le_bytes().to_vec()));
     }
 

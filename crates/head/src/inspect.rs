@@ -55,10 +55,7 @@ impl Inspection {
         for root in [&image.catalog, &image.open_transactions].into_iter().flatten() {
             let before = self.faults.len();
             // The leaves of the catalog are always read.
-            let read_leaves = std::mem::replace(&mut self.read_leaves, true);
-            let walked = self.tree(blocks, root).await;
-            self.read_leaves = read_leaves;
-            walked?;
+            self.inspect_tree(blocks, root, true).await?;
             if self.faults.len() > before {
                 return Ok(());
             }
@@ -67,6 +64,7 @@ impl Inspection {
         let definitions = match catalog::read(blocks, image.catalog.as_ref()).await {
             Ok(definitions) => definitions,
             Err(error) => {
+                // An image without a catalog has nothing to read, so the zero id is never reported.
                 let root = image.catalog.as_ref().map_or(BlockId([0; 32]), |root| root.id);
                 return self.report_error(root, error);
             }
@@ -81,7 +79,7 @@ impl Inspection {
 
         for definition in definitions {
             for layer in &definition.layers {
-                self.tree(blocks, &layer.root).await?;
+                self.inspect_tree(blocks, &layer.root, self.read_leaves).await?;
             }
         }
         Ok(())
@@ -98,11 +96,17 @@ impl Inspection {
         Ok(())
     }
 
-    async fn tree(&mut self, blocks: &Arc<dyn Blocks>, root: &Root) -> Result<(), HeadError> {
+    async fn inspect_tree(
+        &mut self,
+        blocks: &Arc<dyn Blocks>,
+        root: &Root,
+        read_leaves: bool,
+    ) -> Result<(), HeadError> {
         // Each node is visited twice: to open it, and after its children, to mark it as complete if none of them has a
         // fault.
         enum Visit {
             Open(u8, Entry),
+            /// With the number of faults that were known before the node's children were visited.
             Close(BlockId, usize),
         }
 
@@ -118,7 +122,7 @@ impl Inspection {
                 }
             };
             if level == 0 {
-                self.leaf(blocks, &entry).await?;
+                self.inspect_leaf(blocks, &entry, read_leaves).await?;
                 continue;
             }
             if self.whole.contains(&entry.id) {
@@ -158,9 +162,14 @@ impl Inspection {
         Node::decode(raw, level).map_err(|error| HeadError::Node { id, fault: error })
     }
 
-    async fn leaf(&mut self, blocks: &Arc<dyn Blocks>, entry: &Entry) -> Result<(), HeadError> {
+    async fn inspect_leaf(
+        &mut self,
+        blocks: &Arc<dyn Blocks>,
+        entry: &Entry,
+        should_read: bool,
+    ) -> Result<(), HeadError> {
         self.leaves += 1;
-        if !self.read_leaves {
+        if !should_read {
             if !blocks.contains(entry.id) {
                 self.report_damage(entry.id, "no intact pack has it");
             }

@@ -37,10 +37,10 @@ impl Live {
     /// Counts a document that was inserted (`true`) or deleted.
     pub(crate) fn count(&mut self, collection: &mut Collection, is_insert: bool) {
         let before = documents_of(collection);
-        collection.documents = if is_insert {
-            collection.documents.saturating_add(1)
+        collection.estimated_documents = if is_insert {
+            collection.estimated_documents.saturating_add(1)
         } else {
-            collection.documents.saturating_sub(1)
+            collection.estimated_documents.saturating_sub(1)
         };
         if collection.is_live {
             self.documents = (self.documents + documents_of(collection)).saturating_sub(before);
@@ -87,7 +87,7 @@ fn documents_of(collection: &Collection) -> u64 {
     if collection.is_capped() {
         0
     } else {
-        collection.documents
+        collection.estimated_documents
     }
 }
 

@@ -91,7 +91,7 @@ pub fn shown_id(key: &DocumentKey) -> String {
 /// What the caller of a [`Survey`] knows of a block without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// Nothing speaks against it.
+    /// There is no sign of damage.
     Whole,
     /// It cannot be read.
     Lost,
@@ -136,7 +136,7 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
     /// What an image lacks. Returns `Err` only if the store does not answer.
     pub async fn image(&mut self, image: &Image) -> Result<ImageLoss, HeadError> {
         for root in [&image.catalog, &image.open_transactions].into_iter().flatten() {
-            if !self.tree(root).await?.is_empty() {
+            if !self.find_holes(root).await?.is_empty() {
                 return Ok(ImageLoss::Everything);
             }
         }
@@ -162,12 +162,12 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
     pub async fn layers(&mut self, layers: &[Layer]) -> Result<Vec<Hole>, HeadError> {
         let mut holes = Vec::new();
         for layer in layers {
-            holes.extend(self.tree(&layer.root).await?);
+            holes.extend(self.find_holes(&layer.root).await?);
         }
         Ok(holes)
     }
 
-    async fn tree(&mut self, root: &Root) -> Result<Vec<Hole>, HeadError> {
+    async fn find_holes(&mut self, root: &Root) -> Result<Vec<Hole>, HeadError> {
         let mut cursor = Cursor::new(self.blocks.clone(), Some(root), None);
         let mut holes = Vec::new();
         // The parent of the present leaves, while all of them are whole.

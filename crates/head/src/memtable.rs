@@ -28,6 +28,7 @@ fn memory(key: &[u8], weight: usize) -> usize {
 /// The changes of one collection, by document key.
 #[derive(Debug, Default)]
 pub struct Table {
+    /// Small documents that arrived in the order of their keys.
     appended: Appended,
     /// A record here takes the place of an appended document with its key.
     records: BTreeMap<SortKey, Slot>,
@@ -46,33 +47,33 @@ struct Slot {
 
 /// A record within a table.
 #[derive(Clone, Copy, Debug)]
-pub enum Held<'a> {
+pub enum RecordRef<'a> {
     /// The BSON of a document of a collection that is not capped.
     Document(&'a [u8]),
     /// Any record.
     Record(&'a Record),
 }
 
-impl Held<'_> {
+impl RecordRef<'_> {
     /// A record that outlives the table.
     pub fn to_record(self) -> Record {
         match self {
-            Held::Document(doc) => Record::Document {
+            RecordRef::Document(doc) => Record::Document {
                 doc: Bytes::copy_from_slice(doc),
                 place: CappedOrder::None,
             },
-            Held::Record(record) => record.clone(),
+            RecordRef::Record(record) => record.clone(),
         }
     }
 
     /// See [`Record::encode`].
     pub fn encode(self, out: &mut Vec<u8>) {
         match self {
-            Held::Document(doc) => {
+            RecordRef::Document(doc) => {
                 out.push(PLAIN_DOCUMENT);
                 out.extend_from_slice(doc);
             }
-            Held::Record(record) => record.encode(out),
+            RecordRef::Record(record) => record.encode(out),
         }
     }
 }
@@ -85,7 +86,7 @@ impl Table {
         // A small document with the greatest key so far takes the cheap way, outside the search tree.
         if let Record::Document { doc, place } = &newer
             && *place == CappedOrder::None
-            && self.appended.takes(&key, doc)
+            && self.appended.accepts(&key, doc)
             && (self.records.last_key_value()).is_none_or(|(last, _)| *last.bytes() < key)
         {
             self.appended.push(&key, doc);
@@ -98,7 +99,7 @@ impl Table {
         match self.records.entry(SortKey::new(key)) {
             Entry::Vacant(vacant) => {
                 if let Some(older) = self.appended.get(vacant.key().bytes()) {
-                    newer = Record::compose(Held::Document(older).to_record(), newer)?;
+                    newer = Record::compose(RecordRef::Document(older).to_record(), newer)?;
                     self.superseded += 1;
                 }
 
@@ -131,17 +132,17 @@ impl Table {
     pub fn get(&self, key: &Bytes) -> Option<Record> {
         match self.records.get(&SortKey::new(key.clone())) {
             Some(slot) => Some(slot.record.clone()),
-            None => self.appended.get(key).map(|doc| Held::Document(doc).to_record()),
+            None => self.appended.get(key).map(|doc| RecordRef::Document(doc).to_record()),
         }
     }
 
     /// All records from a key on, in order.
-    pub fn from(&self, key: Option<&Bytes>) -> impl Iterator<Item = (&[u8], Held<'_>)> {
+    pub fn iter_from(&self, key: Option<&Bytes>) -> impl Iterator<Item = (&[u8], RecordRef<'_>)> {
         let start = key.map_or(Bound::Unbounded, |key| Bound::Included(SortKey::new(key.clone())));
         let records = self.records.range((start, Bound::Unbounded));
-        let records = records.map(|(key, slot)| (&key.bytes()[..], Held::Record(&slot.record)));
-        let appended = self.appended.from(key.map_or(&[], |key| key));
-        let appended = appended.map(|(key, doc)| (key, Held::Document(doc)));
+        let records = records.map(|(key, slot)| (&key.bytes()[..], RecordRef::Record(&slot.record)));
+        let appended = self.appended.iter_from(key.map_or(&[], |key| key));
+        let appended = appended.map(|(key, doc)| (key, RecordRef::Document(doc)));
         let mut records = records.peekable();
         let mut appended = appended.peekable();
 
@@ -218,8 +219,8 @@ mod tests {
             table.put(key.clone(), document(1)).unwrap();
         }
         keys.sort();
-        assert_eq!(table.from(None).map(|(key, _)| key).collect::<Vec<_>>(), keys);
-        assert_eq!(table.from(Some(&keys[3])).count(), keys.len() - 3);
+        assert_eq!(table.iter_from(None).map(|(key, _)| key).collect::<Vec<_>>(), keys);
+        assert_eq!(table.iter_from(Some(&keys[3])).count(), keys.len() - 3);
     }
 
     proptest! {
@@ -241,7 +242,7 @@ mod tests {
                 prop_assert_eq!(table.get(&key), expected.get(&key).cloned());
             }
             let from = key(from);
-            let found = table.from(Some(&from)).map(|(key, held)| {
+            let found = table.iter_from(Some(&from)).map(|(key, held)| {
                 let (mut encoded, mut of_record) = (Vec::new(), Vec::new());
                 held.encode(&mut encoded);
                 held.to_record().encode(&mut of_record);
@@ -258,7 +259,7 @@ mod tests {
         for (key, len) in [(2, 50), (4, 50), (3, 50), (4, 60), (7, 5000), (6, 50), (8, 50)] {
             table.put(vec![key].into(), document(len)).unwrap();
         }
-        let appended: Vec<_> = table.appended.from(&[]).map(|(key, _)| key[0]).collect();
+        let appended: Vec<_> = table.appended.iter_from(&[]).map(|(key, _)| key[0]).collect();
         assert_eq!((appended, table.len()), (vec![2, 4, 8], 6));
     }
 

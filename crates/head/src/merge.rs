@@ -2,6 +2,10 @@
 //!
 //! The runs are given oldest first. Records with the same key come out together. If no other run has keys within a
 //! subtree, the caller can take it whole, without reading it. To find out, the merge opens the smaller subtrees first.
+//!
+//! The *bound* of a run is the key of its next record, or the last key of its next subtree. The run with the least bound *leads*
+//! up to the second least bound, its *limit*. Say that run 0 has leaves that end at 100, 200 and 300, and run 1 has only the key
+//! 250. Run 0 leads up to 250, so its first two leaves come out unread. The third is opened, and its records are merged with 250.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,8 +15,8 @@ use bytes::Bytes;
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Hole, Position};
 
-/// With more runs than a stack has, a heap finds the next one faster than a look at each.
-const HEAP_OVER: usize = 12;
+/// With more runs than this, as in an initial sync, a heap finds the next one faster than a look at each.
+const LINEAR_SEARCH_RUNS_MAX: usize = 12;
 
 /// One sorted run. `M` is the type of the values that a run in memory holds.
 pub enum Run<M> {
@@ -159,7 +163,7 @@ impl<M> Merge<M> {
         opened
     }
 
-    /// The next step. `take` says whether the caller would take this subtree whole.
+    /// The next step. `take` gets the run, level and entry of a subtree, and says whether the caller would take it whole.
     pub async fn next(
         &mut self,
         take: impl Fn(usize, u8, &Entry) -> bool + Send,
@@ -189,7 +193,7 @@ impl<M> Merge<M> {
                         continue;
                     }
                     Position::Record(_) if !self.others.is_empty() => {
-                        self.leading = self.successor(run);
+                        self.leading = self.next_leader(run);
                         continue;
                     }
                     _ => self.leading = None,
@@ -201,7 +205,7 @@ impl<M> Merge<M> {
                 Choice::Open(run) => self.open(run).await?,
                 Choice::Leading(run, limit) => {
                     self.leading = Some((run, limit));
-                    if self.runs.len() > HEAP_OVER {
+                    if self.runs.len() > LINEAR_SEARCH_RUNS_MAX {
                         // None of them is at a subtree, or that would have been opened.
                         let others = self.runs.iter().enumerate().filter(|(index, _)| *index != run);
                         self.others = others
@@ -215,7 +219,7 @@ impl<M> Merge<M> {
     }
 
     /// Which of the others leads once `run` has reached its limit; `None` if several runs are at the least key.
-    fn successor(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
+    fn next_leader(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
         let waiting = Reverse((self.runs[run].owned_bound()?, run));
         let Reverse((key, next)) = std::mem::replace(&mut *self.others.peek_mut()?, waiting);
         let Reverse((limit, _)) = self.others.peek()?;
@@ -276,6 +280,7 @@ impl<M> Merge<M> {
         bounds.min().map(|(_, index)| index)
     }
 
+    /// Takes the record with the least key from every run that has it.
     fn take_tied(&mut self) -> Option<Step<M>> {
         let least = self.least_bound()?;
         let (key, value) = self.runs[least].take()?;

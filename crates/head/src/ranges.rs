@@ -1,7 +1,7 @@
 //! Divides a scan into ranges of keys, so that several cores can merge the layers and apply the changes.
 //!
-//! One reader takes the leaves of all layers in the order of their last keys, so the store gets the same requests as from one scan.
-//! A range owns its leaves. One that reaches beyond its end belongs to the next range too.
+//! One reader takes the leaves of all layers in the order of their last keys, so the store gets the same requests as from one
+//! scan. A range owns its leaves. A leaf that reaches beyond the end of a range belongs to the next range too.
 
 use std::sync::Arc;
 
@@ -16,14 +16,16 @@ use crate::merge::Run;
 use crate::scan::{self, Scan, Scanned, Source};
 use crate::tree::{Cursor, Expected, RawLeaf};
 
-/// The ranges of a collection, in the order of keys. Only a [`Scan`] tells what an error has cost, and goes on behind it.
+/// The ranges of a collection, in the order of keys. Unlike a [`Scan`], this can neither name nor skip a lost range.
 pub struct Ranges {
     blocks: Arc<dyn Blocks>,
     /// Oldest first, each with its next leaf if that is read.
     layers: Vec<(Cursor, Option<RawLeaf>)>,
-    /// They are newer than the layers.
+    /// The records in memory, which are newer than the layers.
     tables: Vec<std::vec::IntoIter<(Bytes, Record)>>,
+    /// The least key of the next range.
     from: Option<Bytes>,
+    /// A range ends once its leaves have this size.
     bytes: u64,
     has_ended: bool,
     source: Source,
@@ -74,12 +76,12 @@ impl Ranges {
         let mut leaves = vec![Vec::<RawLeaf>::new(); self.layers.len()];
         let mut bytes = 0;
         let last = loop {
-            let Some((layer, leaf)) = self.take_first_leaf().await? else {
+            let Some((layer, (entry, block))) = self.take_first_leaf().await? else {
                 break None;
             };
-            let last = leaf.0.last.clone();
-            bytes += leaf.1.len() as u64;
-            leaves[layer].push(leaf);
+            let last = entry.last.clone();
+            bytes += block.len() as u64;
+            leaves[layer].push((entry, block));
             if bytes >= self.bytes {
                 break Some(last);
             }

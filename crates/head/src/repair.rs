@@ -31,7 +31,7 @@ pub(crate) struct Corrections {
     /// The correct definitions; `None` for a collection that the source does not have.
     pub definitions: BTreeMap<CollectionUuid, Option<CollectionMeta>>,
     /// The lost subtrees that are being replaced; see [`Repair::omit`].
-    pub omitted: Option<(CollectionUuid, Arc<BTreeSet<BlockId>>)>,
+    pub lost_subtrees: Option<(CollectionUuid, Arc<BTreeSet<BlockId>>)>,
     /// The lost subtrees that the corrections replace.
     pub replaced: BTreeMap<CollectionUuid, BTreeSet<BlockId>>,
     /// The partial collections that are being copied, each with whether it has its last page.
@@ -68,10 +68,11 @@ impl Repair {
     pub fn correct_document(&self, collection: CollectionUuid, key: DocumentKey, document: Option<&[u8]>) {
         let mut corrections = self.0.lock();
         let key = (collection, key);
-        let at_watch = document.map_or(Record::Deleted, whole);
+        let at_watch = document.map_or(Record::Deleted, document_record);
         let now = match corrections.watched.remove(&key) {
             Some(Some(changes)) => Record::compose(at_watch, changes).ok(),
             Some(None) => Some(at_watch),
+            // The document was not watched, so its changes are unknown.
             None => None,
         };
 
@@ -79,10 +80,10 @@ impl Repair {
         corrections.documents.extend(now.map(|now| (key, now)));
     }
 
-    /// Lets the comparison of this collection take lost subtrees for empty. It then finds their documents missing, and so
+    /// Lets the comparison of this collection treat lost subtrees as empty. It then finds their documents missing, and so
     /// corrects them.
     pub fn omit(&self, collection: CollectionUuid, lost: BTreeSet<BlockId>) {
-        self.0.lock().omitted = Some((collection, Arc::new(lost)));
+        self.0.lock().lost_subtrees = Some((collection, Arc::new(lost)));
     }
 
     /// Removes omitted subtrees when the corrections take effect. Every document in their ranges must have been compared, and
@@ -99,7 +100,7 @@ impl Repair {
     }
 }
 
-fn whole(document: &[u8]) -> Record {
+fn document_record(document: &[u8]) -> Record {
     Record::Document {
         doc: Bytes::copy_from_slice(document),
         place: CappedOrder::None,
@@ -121,7 +122,7 @@ impl Corrections {
         }
 
         match effect {
-            Effect::Put { key, doc, .. } => self.change(collection, key, || whole(doc)),
+            Effect::Put { key, doc, .. } => self.change(collection, key, || document_record(doc)),
             Effect::Change { key, change, .. } => {
                 self.change(collection, key, || Record::Changes(vec![change.clone().detached()]));
             }

@@ -32,7 +32,7 @@ pub struct Scan {
 pub(crate) struct Source {
     uuid: CollectionUuid,
     namespace: Namespace,
-    /// See [`Collection::omitted`].
+    /// See [`Collection::lost_subtrees`].
     has_omissions: bool,
 }
 
@@ -41,7 +41,7 @@ impl Source {
         Source {
             uuid: collection.uuid(),
             namespace: collection.namespace().clone(),
-            has_omissions: collection.omitted.is_some(),
+            has_omissions: collection.lost_subtrees.is_some(),
         }
     }
 }
@@ -87,7 +87,7 @@ impl Scan {
             let step = match self.merge.next(|_, _, _| false).await {
                 Ok(Some(step)) => step,
                 Ok(None) => break,
-                // The next call meets it again.
+                // The next call meets the loss again, and reports it.
                 Err(error) if error.is_loss() && !batch.is_empty() => break,
                 Err(error) => return Err(self.with_lost_range(error)),
             };
@@ -124,13 +124,13 @@ impl Scan {
         }
     }
 
-    /// Goes on behind a range that this scan has reported as lost.
+    /// Continues after a range that this scan has reported as lost.
     pub fn skip(&mut self, lost: &LostRange) {
         self.merge.skip_through(&lost.until.0);
     }
 
     fn with_lost_range(&self, error: HeadError) -> HeadError {
-        error.at(self.source.uuid, &self.source.namespace, self.merge.hole())
+        error.with_lost_range(self.source.uuid, &self.source.namespace, self.merge.hole())
     }
 
     fn document(&self, step: Step<Record>) -> Result<Option<Scanned>, HeadError> {
@@ -138,8 +138,8 @@ impl Scan {
             return Ok(None);
         };
 
-        let record = stack::composed(self.source.uuid, &key, oldest.1, newer);
-        match record.and_then(|record| stack::settled(self.source.uuid, &key, record)) {
+        let record = stack::compose_all(self.source.uuid, &key, oldest.1, newer);
+        match record.and_then(|record| stack::resolve(self.source.uuid, &key, record)) {
             Ok(ResolvedRecord::Document { doc, place }) => Ok(Some((DocumentKey(key), doc, place))),
             Ok(_) => Ok(None),
             Err(HeadError::Change { .. }) if self.source.has_omissions => Ok(None),
@@ -184,7 +184,7 @@ impl Lookup {
         keys: &[DocumentKey],
     ) -> Result<Lookup, HeadError> {
         let mut collection = Collection::new(original.definition(), original.generation);
-        collection.omitted.clone_from(&original.omitted);
+        collection.lost_subtrees.clone_from(&original.lost_subtrees);
         for table in original.tables() {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
                 let put = collection.put(key.0.clone(), record, None);
@@ -199,7 +199,7 @@ impl Lookup {
     /// One of the documents that this lookup was made for.
     pub async fn get(&self, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
         match document(&self.blocks, &self.collection, key).await {
-            Err(HeadError::Change { .. }) if self.collection.omitted.is_some() => Ok(None),
+            Err(HeadError::Change { .. }) if self.collection.lost_subtrees.is_some() => Ok(None),
             found => found,
         }
     }
@@ -214,7 +214,7 @@ pub(crate) async fn document(
     let Some(record) = record_of(blocks, collection, key).await? else {
         return Ok(None);
     };
-    Ok(match stack::settled(collection.uuid(), &key.0, record)? {
+    Ok(match stack::resolve(collection.uuid(), &key.0, record)? {
         ResolvedRecord::Document { doc, .. } => Some(doc),
         ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
     })
@@ -230,13 +230,13 @@ pub(crate) fn runs(
     let from = from.map(|key| key.0);
     let roots = collection.layers.iter().map(|layer| &layer.root);
     let in_memory = collection.tables().map(|table| {
-        let records = table.from(from.as_ref());
+        let records = table.iter_from(from.as_ref());
         let records = records.map(|(key, held)| (Bytes::copy_from_slice(key), held.to_record()));
         Run::memory(records.collect())
     });
 
     let cursors = tree::cursors(blocks, roots, from.as_ref(), expected).into_iter();
-    let layers = cursors.map(|cursor| Run::Tree(cursor.omitting(collection.omitted.clone())));
+    let layers = cursors.map(|cursor| Run::Tree(cursor.omitting(collection.lost_subtrees.clone())));
     layers.chain(in_memory).collect()
 }
 
@@ -253,11 +253,11 @@ pub(crate) async fn record_of(
 
     let find = |at: usize| async move {
         let cursor = Cursor::new(blocks.clone(), Some(&collection.layers[at].root), Some(key.0.clone()));
-        let mut cursor = cursor.omitting(collection.omitted.clone());
+        let mut cursor = cursor.omitting(collection.lost_subtrees.clone());
         let found = cursor.find(&key.0).await;
-        found.map_err(|error| error.at(uuid, collection.namespace(), cursor.hole().as_ref()))
+        found.map_err(|error| error.with_lost_range(uuid, collection.namespace(), cursor.hole().as_ref()))
     };
     let newest_first = stream::iter((0..collection.layers.len()).rev());
     let in_layers = newest_first.map(find).buffered(limits::LOOKUP_LAYERS_AT_ONCE);
-    stack::completed(uuid, &key.0, in_memory, in_layers).await
+    stack::compose_newest(uuid, &key.0, in_memory, in_layers).await
 }

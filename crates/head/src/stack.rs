@@ -11,7 +11,7 @@ use crate::error::HeadError;
 use crate::merge::Value;
 
 /// The values of one key, from oldest to newest, as one record.
-pub(crate) fn composed(
+pub(crate) fn compose_all(
     collection: CollectionUuid,
     key: &Bytes,
     oldest: Value<Record>,
@@ -26,7 +26,7 @@ pub(crate) fn composed(
 
 /// The values of one key as one record, down to a whole version or a deletion. Both sources have the newest first, and
 /// `in_layers` is read no further than needed.
-pub(crate) async fn completed(
+pub(crate) async fn compose_newest(
     collection: CollectionUuid,
     key: &Bytes,
     in_memory: Vec<Record>,
@@ -41,7 +41,7 @@ pub(crate) async fn completed(
             None => match in_layers.next().await.transpose()? {
                 None => break,
                 Some(None) => continue,
-                Some(Some(value)) => decoded(collection, &value)?,
+                Some(Some(value)) => decode(collection, &value)?,
             },
         };
         known = Some(match known {
@@ -63,14 +63,14 @@ pub(crate) fn compose(
 }
 
 /// [`Record::resolve`]; an error names collection and key.
-pub(crate) fn settled(collection: CollectionUuid, key: &Bytes, record: Record) -> Result<ResolvedRecord, HeadError> {
+pub(crate) fn resolve(collection: CollectionUuid, key: &Bytes, record: Record) -> Result<ResolvedRecord, HeadError> {
     record
         .resolve()
         .map_err(|error| HeadError::change(collection, key, error))
 }
 
 /// Decodes a stored value; its documents are slices of it.
-pub(crate) fn decoded(collection: CollectionUuid, value: &Bytes) -> Result<Record, HeadError> {
+pub(crate) fn decode(collection: CollectionUuid, value: &Bytes) -> Result<Record, HeadError> {
     Record::decode_shared(value).map_err(|error| HeadError::Record {
         collection,
         fault: error,
@@ -79,13 +79,13 @@ pub(crate) fn decoded(collection: CollectionUuid, value: &Bytes) -> Result<Recor
 
 fn record_of(collection: CollectionUuid, value: Value<Record>) -> Result<Record, HeadError> {
     match value {
-        Value::Stored(bytes) => decoded(collection, &bytes),
+        Value::Stored(bytes) => decode(collection, &bytes),
         Value::Memory(record) => Ok(record),
     }
 }
 
 /// The record of a document at the bottom of a stack.
-pub(crate) fn bottom(doc: Bytes, place: u64, capped: bool) -> Record {
+pub(crate) fn bottom_record(doc: Bytes, place: u64, capped: bool) -> Record {
     Record::Document {
         doc,
         place: if capped {

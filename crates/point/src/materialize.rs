@@ -511,7 +511,10 @@ impl PointInTimeData {
 
     /// The collections with these names whose documents were not built.
     pub fn without_documents(&self, names: &Namespaces) -> BTreeSet<CollectionUuid> {
-        let unbuilt = self.head.collections().filter(|collection| !collection.has_documents());
+        let unbuilt = self
+            .head
+            .collections()
+            .filter(|collection| !collection.keeps_documents());
         unbuilt
             .filter(|collection| names.contains(collection.namespace()))
             .map(|collection| collection.uuid())

@@ -69,7 +69,7 @@ async fn at_once(documents: &[Document], capped: bool, per_slice: usize) -> Opti
     let mut writer = TreeWriter::new(memory());
     for (key, (doc, place)) in last {
         let mut value = Vec::new();
-        stack::bottom(doc, place, capped).encode(&mut value);
+        stack::bottom_record(doc, place, capped).encode(&mut value);
         writer.add(key.0, &value).await.unwrap();
     }
     writer.finish().await.unwrap()

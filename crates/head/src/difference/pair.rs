@@ -90,7 +90,7 @@ impl Side {
 
         let ahead = self.ahead.entry(level).or_default();
         if !ahead.contains_key(&entry.id) {
-            let ids = unshared(self.cursor.unopened(level), level, &other.cursor, window);
+            let ids = unshared_blocks(self.cursor.unopened(level), level, &other.cursor, window);
             if ids.len() > 1 && ids[0] == entry.id {
                 *ahead = read_all(&*self.blocks, &ids).await;
             }
@@ -102,7 +102,7 @@ impl Side {
 }
 
 /// The blocks of the first `siblings` that the other cursor is known to lack, with about `window` bytes in all.
-fn unshared(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -> Vec<BlockId> {
+fn unshared_blocks(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -> Vec<BlockId> {
     let others = other.unopened(level);
     let shared: BTreeSet<BlockId> = others.iter().map(|entry| entry.id).collect();
     let has_ended = matches!(other.position(), Position::End);

@@ -56,8 +56,8 @@ impl Head {
         };
 
         let documents = count.documents.saturating_add_signed(tally.documents);
-        let documents_seen = count.documents + tally.writes;
-        let bytes_seen = count.bytes + tally.written;
+        let documents_seen = count.documents + tally.written_documents;
+        let bytes_seen = count.bytes + tally.written_bytes;
         // The size of deleted and replaced documents is not known without reading them, so the average is used.
         count.bytes = match documents_seen {
             0 => 0,
@@ -65,7 +65,9 @@ impl Head {
         };
         count.documents = documents;
 
-        if collection.is_capped() && (tally.fell_out || !self.interpreter.source().logs_capped_overflow()) {
+        if collection.is_capped()
+            && (tally.may_have_unlogged_evictions || !self.interpreter.source().logs_capped_overflow())
+        {
             evict_oldest(collection.options(), &mut count);
         }
         Ok(count)
@@ -90,18 +92,18 @@ impl Head {
 
         let layers = collection.layers();
         let has_bottom = layers.first().is_some_and(|layer| layer.plain);
-        let tables = collection.tables().map(|table| table.len()).sum::<usize>();
+        let table_records = collection.tables().map(|table| table.len()).sum::<usize>();
         let newer = layers.iter().skip(usize::from(has_bottom));
-        let changes = newer.map(|layer| layer.root.records).sum::<u64>() + tables as u64;
+        let changes = newer.map(|layer| layer.root.records).sum::<u64>() + table_records as u64;
 
         let estimate = |Amount { documents, bytes }| Count {
             documents,
             bytes,
             is_exact: false,
         };
-        let is_long = changes > limits::COUNT_CHANGES_MAX && !collection.is_capped();
+        let has_too_many_changes = changes > limits::COUNT_CHANGES_MAX && !collection.is_capped();
         match collection.amount() {
-            Some(running) if is_long => Ok(estimate(running)),
+            Some(running) if has_too_many_changes => Ok(estimate(running)),
             running => match self.count_merged(collection, has_bottom).await {
                 // The loss matters to a reader of those documents only.
                 Err(error) if error.is_loss() => Ok(estimate(
@@ -126,7 +128,7 @@ impl Head {
                 is_exact,
             } = self.count(uuid).await?;
             if let Some(collection) = self.collections.get_mut(&uuid) {
-                collection.running = is_exact.then_some(Amount { documents, bytes });
+                collection.running_amount = is_exact.then_some(Amount { documents, bytes });
             }
         }
 
@@ -134,10 +136,11 @@ impl Head {
         Ok(())
     }
 
+    /// Counts by merging the stack. If it `has_bottom`, a plain lowest layer, the untouched subtrees of that are counted unread.
     async fn count_merged(&self, collection: &Collection, has_bottom: bool) -> Result<Count, HeadError> {
         let runs = |expected| scan::runs(&self.blocks, collection, None, expected);
         let expected = match collection.layers().first() {
-            Some(bottom) if has_bottom && bottom.root.level > 0 && collection.omitted.is_none() => {
+            Some(bottom) if has_bottom && bottom.root.level > 0 && collection.lost_subtrees.is_none() => {
                 let changes = Merge::new(runs(Expected::Some).split_off(1));
                 let touched = touched::survey(&self.blocks, &bottom.root, changes, u64::MAX).await?;
                 Expected::Listed(touched.leaves)
@@ -157,8 +160,8 @@ impl Head {
                     count.bytes += document_bytes(entry.records, entry.bytes, collection.is_capped());
                 }
                 Step::Record { key, oldest, newer } => {
-                    let record = stack::composed(collection.uuid(), &key, oldest.1, newer)?;
-                    if let ResolvedRecord::Document { doc, .. } = stack::settled(collection.uuid(), &key, record)? {
+                    let record = stack::compose_all(collection.uuid(), &key, oldest.1, newer)?;
+                    if let ResolvedRecord::Document { doc, .. } = stack::resolve(collection.uuid(), &key, record)? {
                         count.documents += 1;
                         count.bytes += doc.len() as u64;
                     }

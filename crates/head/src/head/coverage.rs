@@ -63,8 +63,8 @@ impl Head {
         }
     }
 
-    /// Drops the target of a rename. A partial successor does not count until it is copied, so only the documents that it
-    /// does not make up for are lost.
+    /// Drops the target of a rename. If its successor is partial, that would look like the loss of all its documents. So as many
+    /// of them as the successor is known to have count as a change of coverage instead.
     pub(super) fn drop_replaced(&mut self, target: CollectionUuid, successor: CollectionUuid) {
         let [documents, collections, databases] = self.live.counts();
         self.drop_collection(target);
@@ -116,6 +116,7 @@ impl Head {
         let Some((uuid, later_effects)) = page.filter(|(uuid, _)| self.is_being_copied(*uuid)) else {
             return Ok(NextPage::None);
         };
+        // The page of a capped collection may have skipped documents, so the copy starts again.
         if bound.is_some_and(|bound| bound.has_moved) {
             return Ok(NextPage::After(None));
         }
@@ -142,7 +143,7 @@ impl Head {
     }
 
     /// Whether the effect changes a document of a collection that the head neither has nor copies.
-    pub(super) fn lacks(&self, effect: &Effect) -> bool {
+    pub(super) fn is_outside_backup(&self, effect: &Effect) -> bool {
         let (Effect::Put { collection, .. } | Effect::Change { collection, .. } | Effect::Delete { collection, .. }) =
             effect
         else {
@@ -179,7 +180,7 @@ impl Head {
         let before = self.live.counts();
         self.reclassify(uuid, |collection| {
             collection.is_partial = is_partial;
-            collection.running = None;
+            collection.running_amount = None;
         });
         self.had_partial = true;
         self.record_coverage_change(before);

@@ -57,7 +57,7 @@ impl UncertainDocuments {
     }
 
     /// Records that a document was fetched, and may contain the entries up to `observed`.
-    pub fn fetched(&mut self, uuid: CollectionUuid, key: DocumentKey, observed: Optime) {
+    pub fn record_fetch(&mut self, uuid: CollectionUuid, key: DocumentKey, observed: Optime) {
         self.fetched_until.insert((uuid, key), observed);
     }
 }

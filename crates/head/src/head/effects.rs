@@ -37,9 +37,10 @@ impl Head {
     pub(super) fn follow_source(&mut self, at: Optime, before: Source) -> Result<(), ApplyError> {
         let source = self.interpreter.source();
         if source.logs_capped_overflow() && !before.logs_capped_overflow() {
-            self.hold_capped();
+            self.save_untrimmed_states();
         }
 
+        // The entry may also show whether the source records pre-images for a collection, which is one of its options.
         let Some((uuid, recorded)) = source.pre_images() else {
             return Ok(());
         };
@@ -79,7 +80,7 @@ impl Head {
         if let Some(repair) = self.repair.upgrade() {
             repair.lock().follow(collection_of(&effect), &effect);
         }
-        if self.ignores(&effect) || self.lacks(&effect) || self.add_to_tally(&effect) {
+        if self.ignores(&effect) || self.is_outside_backup(&effect) || self.add_to_tally(&effect) {
             return Ok(());
         }
 
@@ -101,7 +102,7 @@ impl Head {
                     let place = collection.take_place();
                     // A document that the source removed without logging may still be here. An insert must not inherit
                     // its place.
-                    let is_new = is_new || inserted && !collection.held.is_empty();
+                    let is_new = is_new || (inserted && !collection.untrimmed_states.is_empty());
                     let running =
                         amount(collection).map(|before| if inserted { before.plus(doc.len()) } else { before });
                     let record = Record::Document {
@@ -206,8 +207,8 @@ impl Head {
         };
 
         tally.documents += documents;
-        tally.written += written.unwrap_or(0);
-        tally.writes += u64::from(written.is_some());
+        tally.written_bytes += written.unwrap_or(0);
+        tally.written_documents += u64::from(written.is_some());
         true
     }
 

@@ -32,15 +32,15 @@ impl Head {
         fork.had_partial = self.had_partial;
         fork.live = self.live.clone();
         fork.memory = self.memory;
-        fork.next_generation = self.next_generation;
+        fork.last_generation = self.last_generation;
 
         for (uuid, collection) in &self.collections {
-            if !collection.active.is_empty() || !collection.held.is_empty() {
+            if !collection.active.is_empty() || !collection.untrimmed_states.is_empty() {
                 return None;
             }
             let mut copy = Collection::new(collection.definition(), collection.generation);
             copy.frozen.clone_from(&collection.frozen);
-            copy.documents = collection.documents;
+            copy.estimated_documents = collection.estimated_documents;
             copy.is_live = collection.is_live;
             copy.inherited = collection.inherited;
             fork.collections.insert(*uuid, copy);
@@ -50,8 +50,8 @@ impl Head {
 
     /// The tables that a collection has on top of its whole stack in `older`, oldest first. `None` if it differs in another way.
     pub fn tables_since(&self, older: &Head, uuid: CollectionUuid) -> Option<&[Arc<Table>]> {
-        let old = older.known(uuid).ok()?;
-        let new = self.known(uuid).ok()?;
+        let old = older.readable(uuid).ok()?;
+        let new = self.readable(uuid).ok()?;
         let (shared, added) = new.frozen.split_at_checked(old.frozen.len())?;
 
         let is_frozen = old.active.is_empty() && new.active.is_empty();

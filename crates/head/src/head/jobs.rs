@@ -53,7 +53,7 @@ impl Head {
         self.plan_compaction_beside(std::iter::empty())
     }
 
-    /// Compactions that can run beside these. Only one batch at a time may be full, so that the others stay short.
+    /// Compactions that can run beside these. Only one batch at a time may have full compactions, so that the others stay short.
     pub fn plan_compaction_beside<'a>(&self, running: impl Iterator<Item = &'a CompactionJob>) -> Vec<CompactionJob> {
         let mut reserved = BTreeMap::new();
         let mut has_full_job = false;
@@ -61,7 +61,7 @@ impl Head {
             has_full_job |= job.may_be_full();
             if let Some(collection) = self.collections.get(&job.collection) {
                 let layers: &mut usize = reserved.entry(job.collection).or_default();
-                *layers = job.reserved(collection).max(*layers);
+                *layers = job.reserved_layers(collection).max(*layers);
             }
         }
 
@@ -138,11 +138,11 @@ impl Head {
             surveyed.layers = at + before.len();
             return Vec::new();
         };
-        let needs_survey = costly_bytes.is_none() || has_bottom && stack_is_settled(&after);
+        let needs_survey = costly_bytes.is_none() || (has_bottom && stack_is_settled(&after));
         surveyed.layers = if needs_survey { 0 } else { at + after.len() };
         collection.layers.splice(at..at + before.len(), after);
 
-        // A copy may not have reached those documents yet.
+        // In a collection that is still being copied, a missing document may simply not have arrived yet.
         if collection.is_partial { Vec::new() } else { missing }
     }
 
@@ -152,7 +152,11 @@ impl Head {
         if self.broken {
             return Err(HeadError::Broken);
         }
-        if let Some(counted) = self.collections.values().find(|collection| !collection.has_documents()) {
+        if let Some(counted) = self
+            .collections
+            .values()
+            .find(|collection| !collection.keeps_documents())
+        {
             return Err(HeadError::OnlyCounted(counted.namespace().clone()));
         }
 

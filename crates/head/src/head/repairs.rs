@@ -54,15 +54,15 @@ impl Head {
         Lookup::new(&self.blocks, self.readable(uuid)?, keys)
     }
 
-    /// Runs a read for a repair. The scans and lookups that it makes take the subtrees for empty that the repair omits.
+    /// Runs a read for a repair. Its scans and lookups treat the lost subtrees that the repair omits as empty.
     pub fn as_if_without<T>(&mut self, repair: &Repair, read: impl FnOnce(&Head) -> T) -> T {
-        let Some((uuid, lost)) = repair.0.lock().omitted.clone() else {
+        let Some((uuid, lost)) = repair.0.lock().lost_subtrees.clone() else {
             return read(self);
         };
 
         let omit = |head: &mut Head, lost| {
             if let Some(collection) = head.collections.get_mut(&uuid) {
-                collection.omitted = lost;
+                collection.lost_subtrees = lost;
             }
         };
 
@@ -103,7 +103,7 @@ impl Head {
             }
             collection.layers = layers;
             collection.surveyed = Surveyed::default();
-            collection.running = None;
+            collection.running_amount = None;
         }
         Ok(replaced.into_keys().collect())
     }
@@ -112,7 +112,7 @@ impl Head {
     /// these changes, so only an image preserves them.
     pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), ApplyError> {
         let corrections = std::mem::take(&mut *repair.0.lock());
-        repair.0.lock().omitted = corrections.omitted;
+        repair.0.lock().lost_subtrees = corrections.lost_subtrees;
 
         for (uuid, _) in corrections.copies.iter().filter(|(_, is_complete)| **is_complete) {
             self.set_partial(*uuid, false);

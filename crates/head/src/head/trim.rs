@@ -30,8 +30,8 @@ use crate::tree::Expected;
 /// Documents by their place in natural order, oldest first. Within a capped collection places are unique.
 type Places = BTreeSet<(u64, DocumentKey)>;
 
-/// A collection with a lost block is not trimmed, so that the loss costs no other collection and stops no image.
-fn unless_lost<T: Default>(read: Result<T, HeadError>) -> Result<T, HeadError> {
+/// Turns the loss of a block into an empty result. That collection is then not trimmed, but the others and the image go on.
+fn default_if_lost<T: Default>(read: Result<T, HeadError>) -> Result<T, HeadError> {
     match read {
         Err(error) if error.is_loss() => Ok(T::default()),
         read => read,
@@ -49,21 +49,21 @@ impl Head {
         if self.interpreter.source().compatibility().is_none() {
             self.learn_compatibility().await?;
         }
-        self.trim_held().await?;
+        self.trim_by_saved_states().await?;
         if self.interpreter.source().logs_capped_overflow() {
             return Ok(());
         }
 
         let capped: Vec<CollectionUuid> = self
             .collections()
-            .filter(|collection| collection.is_capped() && collection.has_documents() && !collection.is_partial())
+            .filter(|collection| collection.is_capped() && collection.keeps_documents() && !collection.is_partial())
             .map(|collection| collection.uuid())
             .collect();
         for uuid in capped {
-            if !exceeds(self.readable(uuid)?, slack_percent)? {
+            if !may_exceed_bounds(self.readable(uuid)?, slack_percent)? {
                 continue;
             }
-            let evicted = unless_lost(evicted_documents(&self.blocks, self.readable(uuid)?, &Places::new()).await)?;
+            let evicted = default_if_lost(evicted_documents(&self.blocks, self.readable(uuid)?, &Places::new()).await)?;
             self.delete(uuid, evicted.into_iter().map(|(_, key)| key))?;
         }
         Ok(())
@@ -84,12 +84,13 @@ impl Head {
             DocumentKey::of_document(id.as_bytes()).map_err(|error| HeadError::document(versions.uuid(), error))?;
         let record = match scan::record_of(&self.blocks, versions, &key).await {
             Ok(Some(record)) => record,
-            // The version in the image is nearly as good, and the loss of this one block must not make every collection unreadable.
+            // The version in the image is nearly as good, and the loss of this one block must not make every collection
+            // unreadable.
             Ok(None) | Err(HeadError::Lost { .. }) => return Ok(()),
             Err(error) => return Err(error),
         };
 
-        if let ResolvedRecord::Document { doc, .. } = stack::settled(versions.uuid(), &key.0, record)? {
+        if let ResolvedRecord::Document { doc, .. } = stack::resolve(versions.uuid(), &key.0, record)? {
             let source = self.interpreter.source().with_compatibility(Compatibility::of(&doc));
             self.interpreter.set_source(source);
         }
@@ -98,35 +99,36 @@ impl Head {
 
     /// Keeps the present state of all capped collections, because from now on the source logs what it removes from
     /// them.
-    pub(super) fn hold_capped(&mut self) {
+    pub(super) fn save_untrimmed_states(&mut self) {
         for collection in self
             .collections
             .values_mut()
             .filter(|collection| collection.is_capped())
         {
-            collection.hold();
+            collection.save_untrimmed_state();
         }
     }
 
-    async fn trim_held(&mut self) -> Result<(), HeadError> {
+    /// Deletes the documents that the source had evicted before it began to log evictions, as the saved states show.
+    async fn trim_by_saved_states(&mut self) -> Result<(), HeadError> {
         let held = self
             .collections()
-            .filter(|collection| !collection.held.is_empty() && !collection.is_partial());
+            .filter(|collection| !collection.untrimmed_states.is_empty() && !collection.is_partial());
         for uuid in held.map(|collection| collection.uuid()).collect::<Vec<_>>() {
             let collection = self.readable(uuid)?;
             let mut gone = Places::new();
-            for held in &collection.held {
-                let more = unless_lost(evicted_documents(&self.blocks, held, &gone).await)?;
+            for held in &collection.untrimmed_states {
+                let more = default_if_lost(evicted_documents(&self.blocks, held, &gone).await)?;
                 gone.extend(more);
             }
 
             // A document with the same key that was inserted later has another place, and stays.
-            let present = unless_lost(places(&self.blocks, collection).await)?;
+            let present = default_if_lost(places(&self.blocks, collection).await)?;
             let keys = present.into_iter().map(|(place, _, key)| (place, key));
             let keys: Vec<_> = keys.filter(|found| gone.contains(found)).collect();
             self.delete(uuid, keys.into_iter().map(|(_, key)| key))?;
             if let Some(collection) = self.collections.get_mut(&uuid) {
-                collection.held.clear();
+                collection.untrimmed_states.clear();
             }
         }
 
@@ -160,18 +162,19 @@ fn bounds(collection: &Collection) -> Result<Option<Capped>, HeadError> {
 }
 
 /// Whether the layers may exceed the bounds by more than `slack_percent`.
-fn exceeds(collection: &Collection, slack_percent: u64) -> Result<bool, HeadError> {
+fn may_exceed_bounds(collection: &Collection, slack_percent: u64) -> Result<bool, HeadError> {
     let Some(bounds) = bounds(collection)? else {
         return Ok(false);
     };
-    let above = |bound: u64| bound.saturating_add(bound.saturating_mul(slack_percent) / 100);
+    let with_slack = |bound: u64| bound.saturating_add(bound.saturating_mul(slack_percent) / 100);
 
     // Several layers may have records of the same document. So these sums are upper limits, which a compaction makes
     // exact.
     let records: u64 = collection.layers().iter().map(|layer| layer.root.records).sum();
     let bytes: u64 = collection.layers().iter().map(|layer| layer.root.bytes).sum();
-    let is_large = bytes.saturating_add(collection.memory() as u64) > above(bounds.size);
-    Ok(slack_percent == 0 || is_large || bounds.max > 0 && records > above(bounds.max))
+    let is_large = bytes.saturating_add(collection.memory() as u64) > with_slack(bounds.size);
+    let has_too_many = bounds.max > 0 && records > with_slack(bounds.max);
+    Ok(slack_percent == 0 || is_large || has_too_many)
 }
 
 /// Place, length and key of each document, oldest first.

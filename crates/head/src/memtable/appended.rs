@@ -34,9 +34,10 @@ impl Chunk {
 }
 
 impl Appended {
-    /// Whether [`Appended::push`] may be called with these.
-    pub fn takes(&self, key: &[u8], document: &[u8]) -> bool {
-        key.len() + document.len() <= ENTRY_MAX_BYTES && self.chunks.last().and_then(Chunk::last_key) < Some(key)
+    /// Whether [`Appended::push`] may be called: the entry is small, and its key is above all others.
+    pub fn accepts(&self, key: &[u8], document: &[u8]) -> bool {
+        let last_key = self.chunks.last().and_then(Chunk::last_key);
+        key.len() + document.len() <= ENTRY_MAX_BYTES && last_key.is_none_or(|last| last < key)
     }
 
     /// Copies a document to the end.
@@ -62,17 +63,18 @@ impl Appended {
 
     /// The document with this key.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let (found, document) = self.from(key).next()?;
+        let (found, document) = self.iter_from(key).next()?;
         (found == key).then_some(document)
     }
 
     /// Keys and documents from a key on.
-    pub fn from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    pub fn iter_from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let chunks = &self.chunks[self.chunks.partition_point(|chunk| chunk.last_key() < Some(key))..];
         let before = |chunk: &Chunk| chunk.spans.partition_point(|span| chunk.entry(span).0 < key);
-        let mut skipped = chunks.first().map_or(0, before);
-        chunks.iter().flat_map(move |chunk| {
-            let spans = &chunk.spans[std::mem::take(&mut skipped)..];
+        let first_span = chunks.first().map_or(0, before);
+        chunks.iter().enumerate().flat_map(move |(index, chunk)| {
+            let start = if index == 0 { first_span } else { 0 };
+            let spans = &chunk.spans[start..];
             spans.iter().map(|span| chunk.entry(span))
         })
     }

@@ -17,14 +17,15 @@ use crate::error::HeadError;
 /// Holds one node per level in memory.
 pub struct Cursor {
     blocks: Arc<dyn Blocks>,
+    /// Records below this key are skipped whenever a node is opened.
     from: Option<Bytes>,
     /// The open nodes from the top down, each with the index of its next item. The first is an artificial parent of the root.
     path: Vec<Open>,
     ahead: Option<Box<ReadAhead>>,
     /// Subtrees that count as empty.
-    omitted: Option<Arc<BTreeSet<BlockId>>>,
-    /// The bytes of all leaves, if the cursor was made of them.
-    given: Vec<Bytes>,
+    lost_subtrees: Option<Arc<BTreeSet<BlockId>>>,
+    /// The bytes of all leaves, if the cursor comes from [`Cursor::of_leaves`]; else empty.
+    preloaded_leaves: Vec<Bytes>,
 }
 
 /// A leaf that was read, and is not decoded yet.
@@ -83,18 +84,18 @@ impl Cursor {
             from,
             path,
             ahead: None,
-            omitted: None,
-            given: Vec::new(),
+            lost_subtrees: None,
+            preloaded_leaves: Vec::new(),
         }
     }
 
     /// Like [`Cursor::new`] for consecutive leaves of a tree. It reads no block.
     pub fn of_leaves(blocks: Arc<dyn Blocks>, leaves: Vec<RawLeaf>, from: Option<Bytes>) -> Self {
-        let (children, given) = leaves.into_iter().unzip();
+        let (children, preloaded_leaves) = leaves.into_iter().unzip();
         let node = Interior { level: 1, children };
         let mut cursor = Cursor {
             path: vec![Open::Interior { node, at: 0 }],
-            given,
+            preloaded_leaves,
             ..Cursor::new(blocks, None, from)
         };
         cursor.pop_finished();
@@ -107,9 +108,9 @@ impl Cursor {
         Cursor { ahead, ..self }
     }
 
-    /// Takes the subtrees with these blocks for empty, without reading them.
-    pub fn omitting(self, omitted: Option<Arc<BTreeSet<BlockId>>>) -> Self {
-        Cursor { omitted, ..self }
+    /// Treats the subtrees with these blocks as empty, without reading them.
+    pub fn omitting(self, lost_subtrees: Option<Arc<BTreeSet<BlockId>>>) -> Self {
+        Cursor { lost_subtrees, ..self }
     }
 
     /// The range of keys of the next subtree, for a caller that could not open it.
@@ -118,8 +119,8 @@ impl Cursor {
             return None;
         };
 
-        // The key before the hole ends the nearest left sibling on the path. In the deepest node that is child `at - 1`. The nodes
-        // above have already moved past their open child, so there it is `at - 2`.
+        // The key before the hole ends the nearest left sibling on the path. In the deepest node that is child `at - 1`. The
+        // nodes above have already moved past their open child, so there it is `at - 2`.
         let before = |(above, open): (usize, &Open)| match open {
             Open::Interior { node, at } => Some(node.children[at.checked_sub(1 + above.min(1))?].last.clone()),
             Open::Leaf { .. } => None,
@@ -137,6 +138,7 @@ impl Cursor {
         while self.bound().is_some_and(|bound| bound <= *key) {
             self.skip();
         }
+        // Appending a zero byte gives the least key above `key`.
         let next = Bytes::from([&key[..], &[0]].concat());
         self.from = self.from.take().max(Some(next));
     }
@@ -184,7 +186,11 @@ impl Cursor {
         };
         let level = node.level - 1;
         let id = node.children[*at].id;
-        if self.omitted.as_ref().is_some_and(|omitted| omitted.contains(&id)) {
+        if self
+            .lost_subtrees
+            .as_ref()
+            .is_some_and(|lost_subtrees| lost_subtrees.contains(&id))
+        {
             self.skip();
             return Ok(None);
         }
@@ -201,9 +207,9 @@ impl Cursor {
         };
         // A root goes through the cache, since nothing can be read along with it.
         let raw = match (&mut self.ahead, parents, level) {
-            _ if let Some(raw) = self.given.get(*at) => raw.clone(),
-            (Some(ahead), Some(parents), 0) => ahead.leaf(&*self.blocks, &node.children[*at..], parents).await?,
-            (Some(ahead), _, 1) => ahead.parent(&*self.blocks, id).await?,
+            _ if let Some(raw) = self.preloaded_leaves.get(*at) => raw.clone(),
+            (Some(ahead), Some(parents), 0) => ahead.read_leaf(&*self.blocks, &node.children[*at..], parents).await?,
+            (Some(ahead), _, 1) => ahead.read_parent(&*self.blocks, id).await?,
             _ => self.blocks.get(id).await?,
         };
         Ok(Some((level, id, raw)))

@@ -1,4 +1,13 @@
 //! Requests the leaves of a cursor before it reaches them, so that it does not wait for a disk or a bucket at each.
+//!
+//! The expected leaves form one queue, whose front the cursor consumes:
+//!
+//! ```text
+//! known:  | arrived | in batches on their way | not requested yet |
+//!         |<----------- requested ----------->|
+//! ```
+//!
+//! The *window* limits the requested bytes. When the queue runs out, the next parents are read to list their leaves.
 
 use std::collections::VecDeque;
 
@@ -73,7 +82,7 @@ fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
     Some(count)
 }
 
-fn listed(leaves: &[Entry]) -> impl Iterator<Item = (BlockId, u64)> {
+fn ids_and_sizes(leaves: &[Entry]) -> impl Iterator<Item = (BlockId, u64)> {
     leaves.iter().map(|leaf| (leaf.id, memory_of(leaf)))
 }
 
@@ -84,6 +93,7 @@ pub(crate) fn memory_of(leaf: &Entry) -> u64 {
 
 impl ReadAhead {
     pub(super) fn new(expected: Expected, max_window: u64) -> ReadAhead {
+        // A reader that is known to go on starts with the full window, as if it had consumed enough for that.
         let (consumed, known) = match expected {
             Expected::All => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
             Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * max_window, leaves),
@@ -99,7 +109,7 @@ impl ReadAhead {
     }
 
     /// Reads the first of `leaves`, which are the remaining children of their parent. `parents` follow that one.
-    pub(super) async fn leaf(
+    pub(super) async fn read_leaf(
         &mut self,
         blocks: &dyn Blocks,
         leaves: &[Entry],
@@ -115,7 +125,7 @@ impl ReadAhead {
                 *self = ReadAhead {
                     max_window: self.max_window,
                     consumed: if self.known.is_empty() { self.consumed } else { 0 },
-                    known: listed(leaves).collect(),
+                    known: ids_and_sizes(leaves).collect(),
                     ..ReadAhead::default()
                 };
                 0
@@ -134,7 +144,8 @@ impl ReadAhead {
     }
 
     /// Reads a parent of leaves.
-    pub(super) async fn parent(&mut self, blocks: &dyn Blocks, id: BlockId) -> Result<Bytes, StoreError> {
+    pub(super) async fn read_parent(&mut self, blocks: &dyn Blocks, id: BlockId) -> Result<Bytes, StoreError> {
+        // Parents before this one were skipped by the cursor, and are dropped.
         match std::iter::from_fn(|| self.parents.pop_front()).find(|(known, _)| *known == id) {
             Some((_, Some(raw))) => Ok(raw),
             _ => blocks.get(id).await,
@@ -174,7 +185,7 @@ impl ReadAhead {
             let Some(Ok(Node::Interior(node))) = raw.clone().map(|raw| Node::decode(raw, 1)) else {
                 return self.parents.push_back((id, None));
             };
-            self.known.extend(listed(&node.children));
+            self.known.extend(ids_and_sizes(&node.children));
             self.parents.push_back((id, raw));
         }
     }

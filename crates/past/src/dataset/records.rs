@@ -50,7 +50,7 @@ impl NewRecords<'_> {
     pub fn by_key(&self) -> BTreeMap<DocumentKey, PartRecords> {
         let mut all = BTreeMap::<DocumentKey, PartRecords>::new();
         for (part_index, (_, tables)) in self.0.iter().enumerate() {
-            for (key, held) in tables.iter().flat_map(|table| Table::from(table, None)) {
+            for (key, held) in tables.iter().flat_map(|table| table.iter_from(None)) {
                 let records = all.entry(DocumentKey(Bytes::copy_from_slice(key))).or_default();
                 records.0.push((part_index, held.to_record()));
             }

@@ -355,7 +355,7 @@ impl World {
             let mut writer = crate::tree::TreeWriter::new(Arc::new(MemoryBlocks::new()));
             for (key, (document, place)) in &self.model[&collection.uuid()].documents {
                 let mut value = Vec::new();
-                crate::stack::bottom(raw(document), *place, collection.is_capped()).encode(&mut value);
+                crate::stack::bottom_record(raw(document), *place, collection.is_capped()).encode(&mut value);
                 writer.add(key.0.clone(), &value).await.unwrap();
             }
             let rebuilt = writer.finish().await.unwrap();
