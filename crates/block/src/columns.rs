@@ -16,6 +16,9 @@
 //! Integers are little-endian. [`fixed`] describes the columns of values with a fixed width, [`varying`] those of strings and
 //! binary data; documents and arrays have none. Keys and the lengths of documents are not stored, since they follow from the
 //! documents.
+//!
+//! For `{a: 1, b: "x"}` and `{a: 2}`, field 1 is the int32 `a` and field 2 the string `b`. The tags are `1 2 0 1 0`, and the
+//! columns are `[1, 2]` and `["x"]`.
 
 mod decode;
 mod encode;

@@ -7,7 +7,8 @@ use crate::sort::Sorted;
 use crate::stored::ColumnPacker;
 use crate::{boundary, columns, stored};
 
-/// One leaf in so many is compressed in both ways, which costs 2 %. The following ones get the way that was better.
+/// One leaf in so many is compressed both by columns and as a whole, which costs 2 %. The following ones get the way
+/// that was better.
 const TRIAL_EVERY: u64 = 64;
 
 /// A leaf as an agent sends it.
@@ -61,7 +62,7 @@ pub struct LeafWriter {
     first_key_len: usize,
     /// The length of its last key.
     last_key_len: usize,
-    /// One leaf each. The caller may take them from time to time.
+    /// The finished leaves, one in each item. The caller may take them from time to time.
     pub finished: Vec<Finished>,
 }
 

@@ -22,6 +22,9 @@ use headwater_oplog::record::PLAIN_DOCUMENT;
 const HEADER: usize = 9;
 const MAGIC: [u8; 4] = *b"HWN\x01";
 const SEALED: u8 = 1;
+/// The least bytes of an item of a leaf and of an interior node. They limit what a damaged count can allocate.
+const RECORD_MIN_BYTES: usize = 2;
+const CHILD_MIN_BYTES: usize = 36;
 
 /// Why bytes are not a valid node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +65,8 @@ pub struct Entry {
     pub records: u64,
     /// Bytes of the values below it.
     pub bytes: u64,
-    /// Whether every node at its right edge ended by its own content.
+    /// Whether every node at its right edge ended by its own content, and not because the records ran out or a large
+    /// one followed.
     pub sealed: bool,
 }
 
@@ -154,7 +158,7 @@ impl Node {
             return Err(NodeError::TooDeep);
         }
 
-        let count = raw[5..9].iter().rev().fold(0, |n, b| (n << 8) | *b as usize);
+        let count = u32::from_le_bytes([raw[5], raw[6], raw[7], raw[8]]) as usize;
         if count == 0 {
             return Err(NodeError::Empty);
         }
@@ -167,7 +171,7 @@ impl Node {
 }
 
 fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeError> {
-    let mut spans: Vec<[u32; 3]> = Vec::with_capacity(count.min(raw.len() / 2));
+    let mut spans: Vec<[u32; 3]> = Vec::with_capacity(count.min(raw.len() / RECORD_MIN_BYTES));
     let mut reader = Reader { raw: &raw, at: HEADER };
     let mut previous_key: Option<&[u8]> = None;
     for item in 0..count {
@@ -190,7 +194,7 @@ fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeError> {
 }
 
 fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeError> {
-    let mut children: Vec<Entry> = Vec::with_capacity(count.min(raw.len() / 36));
+    let mut children: Vec<Entry> = Vec::with_capacity(count.min(raw.len() / CHILD_MIN_BYTES));
     let mut reader = Reader { raw: &raw, at: HEADER };
     for item in 0..count {
         let key_len = reader.varint()? as usize;
@@ -290,7 +294,7 @@ impl NodeBuffer {
         self.bytes.into()
     }
 
-    /// The node of the items so far.
+    /// Writes the number of items into the header, and returns the node so far.
     pub(crate) fn as_node(&mut self) -> &[u8] {
         self.bytes[5..HEADER].copy_from_slice(&self.count.to_le_bytes());
         &self.bytes
@@ -416,6 +420,7 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn varint(&mut self) -> Result<u64, NodeError> {
+        // Nearly all lengths take one or two bytes.
         let (value, len) = match self.raw[self.at..] {
             [low @ ..0x80, ..] => (u64::from(low), 1),
             [low, high @ 1..0x80, ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, 2),

@@ -50,7 +50,7 @@ pub struct Verified {
 }
 
 impl LeafSlice {
-    fn all(&self) -> impl Iterator<Item = &PackedLeaf> {
+    fn all_leaves(&self) -> impl Iterator<Item = &PackedLeaf> {
         self.leaves.iter().flat_map(|(_, leaves)| leaves)
     }
 
@@ -62,7 +62,7 @@ impl LeafSlice {
         });
         let frame = frame::seal(FrameKind::SyncLeaves, &self.header, &payload)?;
         let mut pieces: Vec<&[u8]> = vec![&frame];
-        pieces.extend(self.all().map(|leaf| &leaf.stored[..]));
+        pieces.extend(self.all_leaves().map(|leaf| &leaf.stored[..]));
         Ok(pieces.concat().into())
     }
 
@@ -92,9 +92,11 @@ impl LeafSlice {
         }
     }
 
-    /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `name` gives a block its id.
-    pub fn verify(&self, name: impl Fn(&[u8]) -> BlockId) -> Result<Verified, LeafSliceError> {
-        let raw_lengths = self.all().filter_map(|leaf| Some(section::split(&leaf.stored)?.0));
+    /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `id_of` gives a block its id.
+    pub fn verify(&self, id_of: impl Fn(&[u8]) -> BlockId) -> Result<Verified, LeafSliceError> {
+        let raw_lengths = self
+            .all_leaves()
+            .filter_map(|leaf| Some(section::split(&leaf.stored)?.0));
         if raw_lengths.sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
             return Err(LeafSliceError::Leaves("they are too large"));
         }
@@ -109,9 +111,9 @@ impl LeafSlice {
 
             let mut listed = Vec::new();
             for packed in leaves {
-                let (raw, leaf) = decoded(packed)?;
-                let id = name(&raw);
-                listed.push(listing(id, &leaf)?);
+                let (raw, leaf) = decode_and_validate(packed)?;
+                let id = id_of(&raw);
+                listed.push(describe_leaf(id, &leaf)?);
                 blocks.push((id, packed.stored.clone()));
                 documents += leaf.len();
             }
@@ -131,11 +133,11 @@ impl LeafSlice {
 
 /// The documents of a leaf, verified.
 pub fn documents(packed: &PackedLeaf) -> Result<Vec<Bytes>, LeafSliceError> {
-    let (_, leaf) = decoded(packed)?;
+    let (_, leaf) = decode_and_validate(packed)?;
     Ok((0..leaf.len()).map(|at| leaf.value(at).slice(1..)).collect())
 }
 
-fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
+fn decode_and_validate(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
     let raw = stored::unpack(&packed.stored).filter(|raw| checksum(raw) == packed.checksum);
     let raw = raw.ok_or(LeafSliceError::Leaves("one does not match its checksum"))?;
     let Ok(Node::Leaf(leaf)) = Node::decode(raw.clone(), 0) else {
@@ -160,7 +162,8 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
     Ok((raw, leaf))
 }
 
-fn listing(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, LeafSliceError> {
+/// The entry of a leaf in a list. Fails if a tree would have ended the leaf before its last record.
+fn describe_leaf(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, LeafSliceError> {
     let mut size = 0;
     let mut bytes = 0;
     let mut sealed = false;

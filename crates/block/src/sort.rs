@@ -2,6 +2,9 @@
 //!
 //! The natural order of a collection is often nearly the order of `_id`: concurrent writers insert ascending ids. A window
 //! that is larger than this disorder gives all documents in order. Otherwise the keys begin again at a lower one now and then.
+//!
+//! The window holds *pieces*, such as the replies of a server, each with a sorted index. With the pieces `[1 2 5]` and `[3 6 7]`,
+//! [`Window::take_oldest`] gives `1 2 3 5`: everything up to the last key of the oldest piece. `6 7` wait for the next call.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -39,7 +42,7 @@ pub fn spanned<'a>(bytes: &'a [u8], span: &Span) -> &'a [u8] {
 
 /// Where a document and its key are. There may be a million of them.
 #[derive(Clone)]
-struct Indexed {
+struct IndexEntry {
     key: Span,
     document: Span,
 }
@@ -51,7 +54,7 @@ struct IndexedPiece {
     extent: Span,
     keys: Vec<u8>,
     /// In the order of the keys, none twice.
-    index: Vec<Indexed>,
+    index: Vec<IndexEntry>,
     /// The bytes of its documents, keys and index.
     memory: usize,
 }
@@ -71,41 +74,39 @@ impl IndexedPiece {
         }
     }
 
-    /// Where the documents of a range end whose keys are wanted; those must come first.
+    /// The first position in a range of the index whose key is not wanted. The wanted keys must come first.
     fn end_of(&self, range: Range<usize>, is_wanted: impl Fn(&[u8]) -> bool) -> usize {
         range.start + self.index[range].partition_point(|entry| is_wanted(spanned(&self.keys, &entry.key)))
     }
 }
 
-/// A piece, and which of its index was not taken yet.
+/// A piece, and the range of its index that was not taken yet.
 #[derive(Clone)]
-struct Held {
+struct PieceRange {
     piece: Arc<IndexedPiece>,
     remaining: Range<usize>,
 }
 
-impl Held {
+impl PieceRange {
     /// The key after so many quarters of those that are left.
     fn quartile(&self, quarters: usize) -> Option<&[u8]> {
-        Some(
-            self.piece
-                .key(self.remaining.clone().nth(quarters * self.remaining.len() / 4)?),
-        )
+        let at = self.remaining.clone().nth(quarters * self.remaining.len() / 4)?;
+        Some(self.piece.key(at))
     }
 }
 
 /// The pieces of a scan that wait for their turn, oldest first.
 #[derive(Default)]
 pub struct Window {
-    held: VecDeque<Held>,
+    held: VecDeque<PieceRange>,
     bytes: usize,
 }
 
 /// Documents in the order of their keys. Of several with one key, only the last of the scan is there.
 pub struct Sorted {
     /// The pieces that have some of them, with their positions in the window.
-    pieces: Vec<(usize, Held)>,
-    /// One of these pieces each, and a part of its index.
+    pieces: Vec<(usize, PieceRange)>,
+    /// The order of the documents: each run is a position in `pieces`, and a range of that piece's index.
     runs: Vec<(usize, Range<usize>)>,
 }
 
@@ -144,13 +145,13 @@ impl Window {
             let from = keys.len() as u32;
             DocumentKey::append(&mut keys, spanned(&documents, span))?;
             memory += span.len();
-            index.push(Indexed {
+            index.push(IndexEntry {
                 key: from..keys.len() as u32,
                 document: span.clone(),
             });
         }
 
-        let index = sorted(index, &keys);
+        let index = sort_index(index, &keys);
         let remaining = 0..index.len();
         let memory = memory + keys.len() + size_of_val(&index[..]);
         let piece = Arc::new(IndexedPiece {
@@ -163,7 +164,7 @@ impl Window {
             index,
             memory,
         });
-        self.held.push_back(Held { piece, remaining });
+        self.held.push_back(PieceRange { piece, remaining });
         self.bytes += memory;
         Ok(())
     }
@@ -202,21 +203,21 @@ impl Window {
     /// Takes the documents up to some key.
     fn take(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Sorted {
         let mut pieces = Vec::new();
-        for (position, Held { piece, remaining }) in self.held.iter_mut().enumerate() {
+        for (position, PieceRange { piece, remaining }) in self.held.iter_mut().enumerate() {
             if remaining.start < remaining.end && is_due(piece.key(remaining.start)) {
                 let due = remaining.start..piece.end_of(remaining.clone(), &is_due);
                 let piece = piece.clone();
                 remaining.start = due.end;
-                pieces.push((position, Held { piece, remaining: due }));
+                pieces.push((position, PieceRange { piece, remaining: due }));
             }
         }
-        let runs = merged(&pieces);
+        let runs = merge_pieces(&pieces);
         Sorted { pieces, runs }
     }
 }
 
 /// Sorts an index by its keys. Of several entries with one key, the last stays.
-fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
+fn sort_index(index: Vec<IndexEntry>, keys: &[u8]) -> Vec<IndexEntry> {
     let key = |at: usize| spanned(keys, &index[at].key);
     let starts = || index.iter().map(|entry| key_start(spanned(keys, &entry.key)));
     if starts().is_sorted_by(|previous, next| previous < next) {
@@ -228,7 +229,10 @@ fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
     let first = key_start(key(0));
     let shared_bits = starts().fold(1, |all, start| all | (start ^ first)).leading_zeros();
     let position_mask = index.len().next_power_of_two() as u64 - 1;
-    let number = |(at, start): (usize, u128)| (start << shared_bits >> 64) as u64 & !position_mask | at as u64;
+    let number = |(at, start): (usize, u128)| {
+        let differing_bits = (start << shared_bits >> 64) as u64;
+        (differing_bits & !position_mask) | at as u64
+    };
     let mut numbers: Vec<u64> = starts().enumerate().map(number).collect();
     numbers.sort_unstable();
 
@@ -248,7 +252,7 @@ fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
 }
 
 /// Merges sorted pieces into runs. Pieces mostly overlap at their ends only, so a run is found by bisection.
-fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
+fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
     // The least key comes first, and of equal ones that of the latest piece.
     let head = |piece_index: usize, at: usize| (Reverse(pieces[piece_index].1.piece.key(at)), piece_index, at);
     let firsts = pieces
@@ -260,7 +264,7 @@ fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
     let mut runs = Vec::new();
     let mut last_key = None;
     while let Some((Reverse(key), piece_index, at)) = heads.pop() {
-        let Held { piece, remaining } = &pieces[piece_index].1;
+        let PieceRange { piece, remaining } = &pieces[piece_index].1;
         // The run ends before the least key of any other piece.
         let end = match heads.peek() {
             Some((Reverse(other), ..)) if at + 1 < remaining.end && piece.key(at + 1) >= *other => at + 1,
@@ -283,7 +287,7 @@ impl Sorted {
     /// The documents.
     pub fn iter(&self) -> impl Iterator<Item = SortedDocument<'_>> {
         self.runs.iter().flat_map(|(piece_index, range)| {
-            let (position, Held { piece, .. }) = &self.pieces[*piece_index];
+            let (position, PieceRange { piece, .. }) = &self.pieces[*piece_index];
             piece.index[range.clone()].iter().map(|entry| SortedDocument {
                 key: spanned(&piece.keys, &entry.key),
                 document: spanned(&piece.documents, &entry.document),

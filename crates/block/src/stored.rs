@@ -14,11 +14,11 @@ use crate::{columns, section};
 pub fn pack(raw: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(4 + raw.len());
     section::compress(&mut out, raw);
-    fitted(out)
+    shrink_to_fit(out)
 }
 
 /// Gives unused memory back. Shrinking a buffer by much would leave a hole after each block, and make the allocator slow.
-fn fitted(out: Vec<u8>) -> Bytes {
+fn shrink_to_fit(out: Vec<u8>) -> Bytes {
     if out.len() < out.capacity() / 2 {
         Bytes::copy_from_slice(&out)
     } else {

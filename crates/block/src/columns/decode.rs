@@ -12,7 +12,7 @@ use crate::section::{self, take_counted, take_length};
 const FIELDS_MAX_EXCESS: usize = 8192;
 
 struct Field<'a> {
-    /// Bytes that begin with the prefix.
+    /// The prefix and the rest of its stream, so that [`copy`] can take its fast path.
     prefix: &'a [u8],
     prefix_len: usize,
     column: Column<'a>,
@@ -21,6 +21,7 @@ struct Field<'a> {
 /// The values of a field that are left. `repr(u8)` gives the enum an explicit discriminant, so a `match` is one jump.
 #[repr(u8)]
 enum Column<'a> {
+    /// The width of a value, and the values padded with zeros.
     Fixed(u8, std::vec::IntoIter<[u8; SHORT]>),
     Strings(Values<'a>),
     Dictionary(Dictionary<'a>),
@@ -77,11 +78,11 @@ impl<'a> Decoder<'a> {
     /// document does not fit.
     #[inline]
     pub fn document(&mut self, out: &mut [u8]) -> Option<usize> {
-        self.elements::<false>(out, 0, 0)
+        self.write_elements::<false>(out, 0, 0)
     }
 
     /// Writes the next document or array to `out[start..]`, and returns where it ends.
-    fn elements<const ARRAY: bool>(&mut self, out: &mut [u8], start: usize, depth: usize) -> Option<usize> {
+    fn write_elements<const ARRAY: bool>(&mut self, out: &mut [u8], start: usize, depth: usize) -> Option<usize> {
         let mut at = start + 4;
         let mut position = 0;
         loop {
@@ -115,8 +116,8 @@ impl<'a> Decoder<'a> {
                 Column::Dictionary(values) => values.write_string(out, at)?,
                 Column::Binary(values) => values.write_binary(out, at)?,
                 Column::Documents | Column::Arrays if depth >= MAX_DEPTH => return None,
-                Column::Documents => self.elements::<false>(out, at, depth + 1)?,
-                Column::Arrays => self.elements::<true>(out, at, depth + 1)?,
+                Column::Documents => self.write_elements::<false>(out, at, depth + 1)?,
+                Column::Arrays => self.write_elements::<true>(out, at, depth + 1)?,
             };
         }
     }

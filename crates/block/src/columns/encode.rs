@@ -3,7 +3,7 @@
 use bytes::BufMut;
 use headwater_oplog::raw::kind;
 
-use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, UUID_LENGTH, item_name, mask, short};
+use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, UUID_LENGTH, item_name, load_short, mask};
 use super::{MAGIC, fixed, varying};
 use crate::section::{self, take_length};
 
@@ -29,7 +29,7 @@ impl<'a> Field<'a> {
     fn new(prefix: &'a [u8], shape: Shape, offsets: Vec<u32>) -> Self {
         Field {
             prefix,
-            start: short(prefix),
+            start: load_short(prefix),
             start_mask: mask(prefix.len()),
             shape,
             next: END,
@@ -39,8 +39,8 @@ impl<'a> Field<'a> {
     }
 
     #[inline(always)]
-    fn begins(&self, element: &[u8]) -> bool {
-        short(element) & self.start_mask == self.start
+    fn is_prefix_of(&self, element: &[u8]) -> bool {
+        load_short(element) & self.start_mask == self.start
             && (self.prefix.len() <= SHORT || element.starts_with(self.prefix))
     }
 }
@@ -74,7 +74,7 @@ impl Encoder {
             spare: &mut self.offsets,
         };
         for start in starts {
-            splitter.elements::<false>(&raw[*start..], 0, 0)?;
+            splitter.split_elements::<false>(&raw[*start..], 0, 0)?;
         }
         splitter.write(&mut self.streams, starts.len())?;
         self.tags = splitter.recycle();
@@ -93,8 +93,8 @@ impl Encoder {
 }
 
 impl<'a> Splitter<'a> {
-    /// Takes the document or array that `rest` begins with, and returns what follows it.
-    fn elements<const ARRAY: bool>(&mut self, mut rest: &'a [u8], outer: u8, depth: usize) -> Option<&'a [u8]> {
+    /// Takes the document or array that `rest` begins with, and returns what follows it. `outer` is the tag of its field.
+    fn split_elements<const ARRAY: bool>(&mut self, mut rest: &'a [u8], outer: u8, depth: usize) -> Option<&'a [u8]> {
         let left_at_end = rest.len().checked_sub(take_length(&mut rest)?)?;
         // At the start of each round, `tag` is a guess at the next field.
         let mut tag = self.fields[outer as usize].inner.first().copied().unwrap_or(END);
@@ -102,8 +102,8 @@ impl<'a> Splitter<'a> {
         let mut position = 0;
 
         while *rest.first()? != END {
-            if !self.fields[tag as usize].begins(rest) {
-                tag = self.find(rest, outer, depth)?;
+            if !self.fields[tag as usize].is_prefix_of(rest) {
+                tag = self.find_or_add_field(rest, outer, depth)?;
                 self.fields[previous_tag as usize].next = tag;
             }
             self.tags.push(tag);
@@ -112,7 +112,7 @@ impl<'a> Splitter<'a> {
             rest = rest.get(field.prefix.len()..)?;
             if ARRAY {
                 let (name, len) = item_name(position);
-                if short(rest) & mask(len) != name {
+                if load_short(rest) & mask(len) != name {
                     return None;
                 }
                 rest = rest.get(len..)?;
@@ -131,8 +131,8 @@ impl<'a> Splitter<'a> {
                     let len = take_length(&mut rest)? + 1;
                     rest.get(len..)?
                 }
-                Shape::Document => self.elements::<false>(rest, tag, depth + 1)?,
-                Shape::Array => self.elements::<true>(rest, tag, depth + 1)?,
+                Shape::Document => self.split_elements::<false>(rest, tag, depth + 1)?,
+                Shape::Array => self.split_elements::<true>(rest, tag, depth + 1)?,
             };
             previous_tag = tag;
             tag = next;
@@ -145,10 +145,10 @@ impl<'a> Splitter<'a> {
 
     /// The tag of the field of an element within `outer`; a new field is added.
     #[cold]
-    fn find(&mut self, element: &'a [u8], outer: u8, depth: usize) -> Option<u8> {
+    fn find_or_add_field(&mut self, element: &'a [u8], outer: u8, depth: usize) -> Option<u8> {
         let within = &self.fields[outer as usize];
         let mut known = within.inner.iter().copied();
-        if let Some(tag) = known.find(|tag| self.fields[*tag as usize].begins(element)) {
+        if let Some(tag) = known.find(|tag| self.fields[*tag as usize].is_prefix_of(element)) {
             return Some(tag);
         }
 

@@ -82,14 +82,14 @@ pub fn item_name(mut position: u32) -> (u128, usize) {
 
 /// The first [`SHORT`] bytes as a little-endian number, padded with zeros.
 #[inline(always)]
-pub fn short(bytes: &[u8]) -> u128 {
+pub fn load_short(bytes: &[u8]) -> u128 {
     match bytes.first_chunk() {
         Some(first) => u128::from_le_bytes(*first),
         None => bytes.iter().rev().fold(0, |all, byte| all << 8 | u128::from(*byte)),
     }
 }
 
-/// The bits of [`short`] that belong to so many bytes.
+/// The bits of [`load_short`] that belong to so many bytes.
 #[inline(always)]
 pub fn mask(len: usize) -> u128 {
     // Shifting 128 bits by a variable takes eight instructions.

@@ -9,7 +9,7 @@
 
 use bytes::BufMut;
 
-use super::field::{SHORT, Streams, mask, put, short};
+use super::field::{SHORT, Streams, load_short, mask, put};
 use crate::section::take_length;
 
 /// Every value has the same byte here, which is stored once.
@@ -26,14 +26,14 @@ const SAMPLE: usize = 32;
 
 /// Appends the column of the values that begin at these offsets of `raw`.
 pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: usize) {
-    let values = |from: usize| offsets.iter().map(move |at| short(&raw[*at as usize + from..]));
+    let values = |from: usize| offsets.iter().map(move |at| load_short(&raw[*at as usize + from..]));
     let plane = |from: usize| offsets.iter().map(move |at| raw[*at as usize + from]);
 
     let first = values(0).next().unwrap_or(0);
     let changed = values(0).fold(0, |all, value| all | (value ^ first)).to_le_bytes();
     let mut encodings = [CONSTANT; SHORT];
     for at in (0..width).filter(|at| changed[*at] != 0) {
-        encodings[at] = encoding(plane(at));
+        encodings[at] = choose_encoding(plane(at));
     }
 
     out.regular.put_u32_le(offsets.len() as u32);
@@ -81,7 +81,7 @@ pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Op
                 let mask = mask(planes);
                 from.random = bytes.get(count * planes..)?;
                 for (number, value) in values.iter_mut().enumerate() {
-                    add(value, (short(&bytes[number * planes..]) & mask) << (8 * at));
+                    set_bits(value, (load_short(&bytes[number * planes..]) & mask) << (8 * at));
                 }
             }
             _ => return None,
@@ -89,12 +89,12 @@ pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Op
     }
 
     let constant = u128::from_le_bytes(constant);
-    values.iter_mut().for_each(|value| add(value, constant));
+    values.iter_mut().for_each(|value| set_bits(value, constant));
     Some(values)
 }
 
 #[inline(always)]
-fn add(value: &mut [u8; SHORT], bits: u128) {
+fn set_bits(value: &mut [u8; SHORT], bits: u128) {
     *value = (u128::from_le_bytes(*value) | bits).to_le_bytes();
 }
 
@@ -109,17 +109,18 @@ fn runs(encodings: &[u8]) -> impl Iterator<Item = (usize, u8, usize)> {
 }
 
 /// The encoding of a plane that is not constant.
-fn encoding(plane: impl ExactSizeIterator<Item = u8> + Clone) -> u8 {
+fn choose_encoding(plane: impl ExactSizeIterator<Item = u8> + Clone) -> u8 {
     let sample = plane.take(SAMPLE);
     let sample_len = sample.len();
-    let distinct_bytes = distinct(sample.clone());
+    let distinct_bytes = count_distinct(sample.clone());
     // A plane with few values compresses well as it is.
     let distinct_differences = if distinct_bytes > 4 {
-        distinct(differences(sample))
+        count_distinct(differences(sample))
     } else {
         distinct_bytes
     };
 
+    // Differences pay if they halve the number of values. A plane is random if over three quarters of its sample differ.
     if 2 * distinct_differences <= distinct_bytes {
         DIFFERENCES
     } else if 4 * distinct_bytes > 3 * sample_len {
@@ -134,7 +135,7 @@ fn differences(plane: impl Iterator<Item = u8>) -> impl Iterator<Item = u8> {
     plane.map(move |byte| byte.wrapping_sub(std::mem::replace(&mut before, byte)))
 }
 
-fn distinct(bytes: impl Iterator<Item = u8>) -> usize {
+fn count_distinct(bytes: impl Iterator<Item = u8>) -> usize {
     let mut seen = [false; 256];
     bytes
         .map(|byte| usize::from(!std::mem::replace(&mut seen[byte as usize], true)))

@@ -12,7 +12,7 @@
 
 use bytes::BufMut;
 
-use super::field::{SHORT, Streams, copy, mask, put, short};
+use super::field::{SHORT, Streams, copy, load_short, mask, put};
 use crate::section::take_length;
 
 /// The length byte of a value whose length follows as a u32.
@@ -34,7 +34,7 @@ pub struct Dictionary<'a> {
 
 /// The length that BSON has at this offset, and the bytes after it.
 #[inline(always)]
-fn counted(raw: &[u8], at: u32) -> Option<(usize, &[u8])> {
+fn length_and_rest(raw: &[u8], at: u32) -> Option<(usize, &[u8])> {
     let mut rest = raw.get(at as usize..)?;
     Some((take_length(&mut rest)?, rest))
 }
@@ -48,7 +48,7 @@ pub fn encode_binary(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32]) ->
 
 /// Appends the column of the strings that begin at these offsets of `raw`.
 pub fn encode_strings(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32]) -> Option<()> {
-    if let Some((entries, numbers)) = dictionary(raw, offsets) {
+    if let Some((entries, numbers)) = build_dictionary(raw, offsets) {
         for entry in entries.iter().map(|entry| entry.to_le_bytes()) {
             append(&mut out.text, &entry, entry[SHORT - 1].into())?;
         }
@@ -63,12 +63,12 @@ pub fn encode_strings(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32]) -
     Some(())
 }
 
-/// Appends values, and returns the bytes that they take. `stored` gives the length of a value from its length in BSON.
-fn append_all(out: &mut Vec<u8>, raw: &[u8], offsets: &[u32], stored: impl Fn(usize) -> usize) -> Option<u32> {
+/// Appends values, and returns the bytes that they take. `stored_len` gives the length of a value from its length in BSON.
+fn append_all(out: &mut Vec<u8>, raw: &[u8], offsets: &[u32], stored_len: impl Fn(usize) -> usize) -> Option<u32> {
     let before = out.len();
     for at in offsets {
-        let (len, value) = counted(raw, *at)?;
-        append(out, value, stored(len))?;
+        let (len, value) = length_and_rest(raw, *at)?;
+        append(out, value, stored_len(len))?;
     }
     Some((out.len() - before) as u32)
 }
@@ -96,15 +96,17 @@ fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
 
 /// The different strings, each with its length in the last byte, and the number of each value among them. `None` if they are too
 /// long or too many.
-fn dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
+fn build_dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
     const FREE: u8 = u8::MAX;
     let mut entries = Vec::<u128>::new();
     let mut numbers = Vec::with_capacity(offsets.len());
     let mut slots = [FREE; 1 << SLOT_BITS];
 
     for at in offsets {
-        let (len, text) = counted(raw, *at).filter(|(len, _)| *len <= SHORT)?;
-        let entry = short(text) & mask(len - 1) | (len as u128 - 1) << (8 * (SHORT - 1));
+        let (len, text) = length_and_rest(raw, *at).filter(|(len, _)| *len <= SHORT)?;
+        let text_len = len - 1;
+        let length_in_last_byte = (text_len as u128) << (8 * (SHORT - 1));
+        let entry = (load_short(text) & mask(text_len)) | length_in_last_byte;
 
         // Linear probing: the loop ends at the slot with the number of this entry, which it adds if it meets a free slot.
         let hash = (entry as u64 ^ ((entry >> 64) as u64).rotate_left(29)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -122,6 +124,7 @@ fn dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
         numbers.push(slots[slot]);
     }
 
+    // A dictionary pays only if its entries are used twice on average.
     (2 * entries.len() <= numbers.len()).then_some((entries, numbers))
 }
 
@@ -174,7 +177,7 @@ impl<'a> Dictionary<'a> {
         let mut text = Values(from.text);
         let entry = |_| {
             let (len, value) = text.next().filter(|(len, _)| *len < SHORT)?;
-            Some(((short(value) & mask(len)).to_le_bytes(), len as u32 + 1))
+            Some(((load_short(value) & mask(len)).to_le_bytes(), len as u32 + 1))
         };
         let entries = (0..entries).map(entry).collect::<Option<_>>()?;
         from.text = text.0;

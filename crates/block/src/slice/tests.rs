@@ -53,14 +53,14 @@ fn leaves_are_stored_as_they_came_and_smaller_than_compressed_whole() {
             .blocks
             .iter()
             .map(|(_, stored)| stored)
-            .eq(slice.all().map(|leaf| &leaf.stored))
+            .eq(slice.all_leaves().map(|leaf| &leaf.stored))
     );
     let (_, listed) = list::decode(&verified.list.payload().unwrap()).unwrap().remove(0);
     assert_eq!(
         listed.iter().position(|leaf| !leaf.entry.sealed),
         Some(listed.len() - 1)
     );
-    let all = slice.all().flat_map(|leaf| documents(leaf).unwrap());
+    let all = slice.all_leaves().flat_map(|leaf| documents(leaf).unwrap());
     assert!(all.eq((0..20_000).map(|n| order(n).into_bytes())));
     for (_, stored) in verified.blocks {
         assert!(stored.len() < stored::pack(&stored::unpack(&stored).unwrap()).len());
