@@ -11,8 +11,8 @@ use bytes::Bytes;
 use crate::raw::{self, BsonError, Element, kind};
 
 pub use canonical::Canonical;
-pub use modify::{Modified, modified, with_pre_images};
-pub use series::{Converted, SeriesForm, converted, is_time_series, names_buckets, shows_mixed_schema};
+pub use modify::{Modified, apply_coll_mod, with_pre_images};
+pub use series::{Converted, SeriesForm, convert_series, is_time_series, names_buckets, shows_mixed_schema};
 
 /// The index specs of a new collection, from its options and the spec in its `create` entry.
 pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<Bytes>, BsonError> {
@@ -127,7 +127,8 @@ impl Capped {
         for size in newest_first {
             total += 1;
             bytes = bytes.saturating_add(size);
-            full |= total > 1 && (bytes > self.size || self.max > 0 && total > self.max);
+            let has_too_many = self.max > 0 && total > self.max;
+            full |= total > 1 && (bytes > self.size || has_too_many);
             kept += u64::from(!full);
         }
         total - kept

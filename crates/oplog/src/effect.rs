@@ -78,7 +78,7 @@ pub enum Effect {
         stay_temp: bool,
     },
     /// A time-series collection gets another form, because the source's feature compatibility version changes. Its
-    /// name, its options and its view change in one step: see [`crate::collection::converted`].
+    /// name, its options and its view change in one step: see [`crate::collection::convert_series`].
     ConvertSeries {
         /// The collection with the buckets.
         collection: CollectionUuid,
@@ -101,7 +101,7 @@ pub enum Effect {
         /// The index's name.
         name: Bytes,
     },
-    /// Options or indexes change. `body` is the whole command, for [`crate::collection::modified`].
+    /// Options or indexes change. `body` is the whole command, for [`crate::collection::apply_coll_mod`].
     CollMod {
         /// The collection.
         collection: CollectionUuid,

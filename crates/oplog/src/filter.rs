@@ -39,11 +39,13 @@ pub fn retain<'a>(is_kept: &dyn Fn(&Namespace) -> bool, bytes: &'a [u8]) -> Resu
             let operations = map_fields(entry.command()?.value, |operation| {
                 retain(is_kept, operation.value).map(Some)
             })?;
-            let body = map_fields(entry.o, |field| Ok(Some(replaced(field, b"applyOps", &operations))))?;
-            return map_fields(bytes, |field| Ok(Some(replaced(field, b"o", &body)))).map(Cow::Owned);
+            let body = map_fields(entry.o, |field| {
+                Ok(Some(replace_if_named(field, b"applyOps", &operations)))
+            })?;
+            return map_fields(bytes, |field| Ok(Some(replace_if_named(field, b"o", &body)))).map(Cow::Owned);
         }
         _ if entry.op == Op::Command || is_included() => return Ok(bytes.into()),
-        // They change nothing, but may quote a document: a pre-image, or the write of a session that a migration moves.
+        // These change nothing, but may quote a document: a pre-image, or the write of a session that a migration moves.
         Op::Noop | Op::Storage => &EMPTY_DOCUMENT[..],
         Op::Insert => OMITTED_INSERT,
         _ => OMITTED,
@@ -53,7 +55,7 @@ pub fn retain<'a>(is_kept: &dyn Fn(&Namespace) -> bool, bytes: &'a [u8]) -> Resu
         Ok(match field.name {
             b"op" => Some(NOOP.into()),
             b"o2" => None,
-            _ => Some(replaced(field, b"o", body)),
+            _ => Some(replace_if_named(field, b"o", body)),
         })
     });
     blanked.map(Cow::Owned)
@@ -91,7 +93,7 @@ pub(crate) fn omission(noop: &Entry<'_>) -> Option<Effect> {
 }
 
 /// `value` if the field has this name, and otherwise the field's own value.
-fn replaced<'a>(field: Element<'a>, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
+fn replace_if_named<'a>(field: Element<'a>, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
     Cow::Borrowed(if field.name == name { value } else { field.value })
 }
 

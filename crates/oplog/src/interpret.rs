@@ -147,7 +147,7 @@ impl Interpreter {
                 effects.extend(omission(read));
                 Ok(())
             }
-            Op::Command => self.top_command(entry, read, effects),
+            Op::Command => self.interpret_top_level_command(entry, read, effects),
             _ => crud::interpret(&self.crud_rules(false), entry, read, effects),
         };
         outcome.map_err(|problem| {
@@ -232,7 +232,12 @@ impl Interpreter {
         }
     }
 
-    fn top_command(&mut self, bytes: &Bytes, entry: &Entry<'_>, effects: &mut Vec<Effect>) -> Result<(), EntryProblem> {
+    fn interpret_top_level_command(
+        &mut self,
+        bytes: &Bytes,
+        entry: &Entry<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), EntryProblem> {
         if transactions::is_part_of_chain(entry)? {
             for part in self.open.decided_by(bytes, entry)? {
                 self.apply_ops(&part, effects)?;
@@ -248,10 +253,11 @@ impl Interpreter {
 
     /// The operations within one `applyOps` entry.
     fn apply_ops(&self, bytes: &Bytes, effects: &mut Vec<Effect>) -> Result<(), EntryProblem> {
-        self.inner_operations(bytes, &Entry::read(bytes)?, None, 0, effects)
+        self.interpret_inner_operations(bytes, &Entry::read(bytes)?, None, 0, effects)
     }
 
-    fn inner_operations(
+    /// Appends the effects of an `applyOps`. A nested one inherits `upsert`, which is `None` for the outermost.
+    fn interpret_inner_operations(
         &self,
         bytes: &Bytes,
         entry: &Entry<'_>,
@@ -271,7 +277,7 @@ impl Interpreter {
         let operations = entry.command()?.array().ok_or_else(malformed)?;
         let upsert = match upsert {
             Some(upsert) => upsert,
-            None => self.upserts(entry)?,
+            None => self.upserts_by_default(entry)?,
         };
 
         for operation in crate::raw::elements(operations) {
@@ -279,11 +285,11 @@ impl Interpreter {
             match operation.op {
                 Op::Noop | Op::Storage => effects.extend(omission(&operation)),
                 Op::Command if operation.command()?.name == b"applyOps" => {
-                    self.inner_operations(bytes, &operation, Some(upsert), depth + 1, effects)?;
+                    self.interpret_inner_operations(bytes, &operation, Some(upsert), depth + 1, effects)?;
                 }
                 Op::Command => command::interpret(bytes, &operation, effects)?,
                 _ => {
-                    let upsert = upsert && !self.is_of_grouped_inserts(&operation);
+                    let upsert = upsert && !self.is_internal_bucket_update(&operation);
                     let rules = self.crud_rules(operation.upsert.unwrap_or(upsert));
                     crud::interpret(&rules, bytes, &operation, effects)?;
                 }
@@ -294,7 +300,7 @@ impl Interpreter {
 
     /// Whether updates within this `applyOps` create documents that do not exist, unless an update says otherwise. Only
     /// those of a user do, on servers before 8.1. Such an entry is in no transaction, and no other belongs to it.
-    fn upserts(&self, entry: &Entry<'_>) -> Result<bool, BsonError> {
+    fn upserts_by_default(&self, entry: &Entry<'_>) -> Result<bool, BsonError> {
         let always_upsert = crate::raw::find(entry.o, "alwaysUpsert")?.is_none_or(|always| always.is_true());
         let is_from_user = entry.txn_number.is_none() && entry.previous.is_none();
         Ok(always_upsert && is_from_user && self.source.at_least().lets_apply_ops_upsert())
@@ -303,7 +309,7 @@ impl Interpreter {
     /// Whether the server itself wrote this update, for measurements that came into several buckets at once. 8.0 does
     /// so, in an `applyOps` that looks like one of a user. These buckets exist: if the head lacks one, it must be
     /// fetched.
-    fn is_of_grouped_inserts(&self, operation: &Entry<'_>) -> bool {
+    fn is_internal_bucket_update(&self, operation: &Entry<'_>) -> bool {
         operation.op == Op::Update && self.source.at_least().major >= 8 && names_buckets(operation.ns)
     }
 

@@ -47,7 +47,7 @@ impl DocumentKey {
         }
 
         let mut out = Vec::with_capacity(usual_length(kind, value));
-        value_key(&mut out, kind, value, 0)?;
+        write_key(&mut out, kind, value, 0)?;
         Ok(DocumentKey(out.into_boxed_slice().into()))
     }
 
@@ -68,7 +68,7 @@ impl DocumentKey {
         }
 
         let id = raw::id_of(document)?;
-        value_key(out, id.kind, id.value, 0)
+        write_key(out, id.kind, id.value, 0)
     }
 
     /// The bytes.
@@ -117,22 +117,23 @@ pub const fn class(kind: u8) -> u8 {
     }
 }
 
-fn value_key(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
+fn write_key(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
     // The length of the value is checked here once, so the functions below can rely on it.
     if raw::value_length(kind, value)? != value.len() {
         return Err(BsonError::Truncated);
     }
     out.push(class(kind));
-    payload(out, kind, value, depth)
+    write_payload(out, kind, value, depth)
 }
 
-fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
+fn write_payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
     match kind {
-        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => number::payload(out, kind, value)?,
-        kind::STRING | kind::SYMBOL | kind::CODE => text(out, &value[4..value.len() - 1]),
-        kind::DOCUMENT => members(out, value, true, depth)?,
-        kind::ARRAY => members(out, value, false, depth)?,
+        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => number::write_payload(out, kind, value)?,
+        kind::STRING | kind::SYMBOL | kind::CODE => write_text(out, &value[4..value.len() - 1]),
+        kind::DOCUMENT => write_members(out, value, true, depth)?,
+        kind::ARRAY => write_members(out, value, false, depth)?,
         kind::BINARY => {
+            // BSON has a length of four bytes, which counts neither itself nor the subtype.
             out.extend_from_slice(&(value.len() as u32 - 5).to_be_bytes());
             out.extend_from_slice(&value[4..]);
         }
@@ -142,14 +143,16 @@ fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<()
         }
         kind::TIMESTAMP => out.extend_from_slice(&u64::from_le_bytes(fixed(value)?).to_be_bytes()),
         kind::DB_POINTER => {
+            // BSON has a length of four bytes, the name, and an id of twelve bytes.
             out.extend_from_slice(&(value.len() as u32 - 16).to_be_bytes());
             out.extend_from_slice(&value[4..]);
         }
         kind::CODE_WITH_SCOPE => {
+            // BSON has the total length and the length of the code, four bytes each, then the code with a zero, then the scope.
             let code = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonError::Truncated)?;
             let end = code.checked_add(8).ok_or(BsonError::Truncated)?;
-            text(out, value.get(8..end.saturating_sub(1)).ok_or(BsonError::Truncated)?);
-            members(out, value.get(end..).ok_or(BsonError::Truncated)?, true, depth)?;
+            write_text(out, value.get(8..end.saturating_sub(1)).ok_or(BsonError::Truncated)?);
+            write_members(out, value.get(end..).ok_or(BsonError::Truncated)?, true, depth)?;
         }
         // For ObjectId, bool and regex the value bytes sort correctly; minKey, undefined, null and maxKey have no value.
         _ => out.extend_from_slice(value),
@@ -157,24 +160,24 @@ fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<()
     Ok(())
 }
 
-fn members(out: &mut Vec<u8>, value: &[u8], named: bool, depth: usize) -> Result<(), BsonError> {
+fn write_members(out: &mut Vec<u8>, value: &[u8], has_names: bool, depth: usize) -> Result<(), BsonError> {
     if depth >= limits::BSON_MAX_DEPTH {
         return Err(BsonError::TooDeep);
     }
     for element in raw::elements(value) {
         let element = element?;
         out.push(class(element.kind));
-        if named {
+        if has_names {
             out.extend_from_slice(element.name);
             out.push(0);
         }
-        payload(out, element.kind, element.value, depth + 1)?;
+        write_payload(out, element.kind, element.value, depth + 1)?;
     }
     out.push(0);
     Ok(())
 }
 
-fn text(out: &mut Vec<u8>, bytes: &[u8]) {
+fn write_text(out: &mut Vec<u8>, bytes: &[u8]) {
     for &byte in bytes {
         out.push(byte);
         if byte == 0 {

@@ -3,6 +3,8 @@
 //! [`Record::compose`] is associative, so layers can be merged in any grouping. That is why updates can be written
 //! without reading the older layers.
 //!
+//! A *place* is the position of a document in a capped collection; see [`CappedOrder`].
+//!
 //! | older ∘ newer | `Document` | `Deleted` | `Changes` |
 //! |---|---|---|---|
 //! | `Document` | the newer, at the older's place | `Deleted` | the changed document |
@@ -140,7 +142,7 @@ impl Record {
                 doc: apply_all(doc, &changes)?,
                 place,
             },
-            (Record::Deleted, Record::Changes(changes)) => match upserted(&changes)? {
+            (Record::Deleted, Record::Changes(changes)) => match apply_from_first_upsert(&changes)? {
                 Some((doc, place)) => Record::Document {
                     doc,
                     place: place.fresh(),
@@ -182,7 +184,7 @@ impl Record {
             Record::Changes(changes) if changes.first().is_some_and(|change| change.upsert.is_none()) => {
                 ResolvedRecord::Missing(changes)
             }
-            Record::Changes(changes) => match upserted(&changes)? {
+            Record::Changes(changes) => match apply_from_first_upsert(&changes)? {
                 Some((doc, place)) => ResolvedRecord::Document {
                     doc,
                     place: place.number(),
@@ -250,7 +252,7 @@ fn apply_all(doc: Bytes, changes: &[Change]) -> Result<Bytes, DiffError> {
 }
 
 /// The document that the changes create if there is none: it starts with the first upsert.
-fn upserted(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffError> {
+fn apply_from_first_upsert(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffError> {
     for (at, change) in changes.iter().enumerate() {
         if let Some(start) = &change.upsert {
             return Ok(Some((apply_all(start.clone(), &changes[at..])?, change.place)));

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | are removals from full capped collections logged | the feature compatibility version | its document is in the oplog |
 //! | does a `collMod` turn off `recordPreImages` | the exact release | 5.0: the format of each entry; else the next update |
-//! | the order of new fields in `$v: 1` updates | the release | in the update itself ([`crate::diff::v1::written_in`]) |
+//! | the order of new fields in `$v: 1` updates | the release | in the update itself ([`crate::diff::v1::detect_name_order`]) |
 //! | are updates in a user's `applyOps` upserts | the release: not from 8.1 on | the feature compatibility version |
 
 use headwater_model::CollectionUuid;
@@ -46,8 +46,10 @@ impl Compatibility {
 /// What is known of the source at the last entry that was read.
 #[derive(Clone, Copy, Debug)]
 pub struct Source {
+    /// The version that the server reported. It may have been upgraded since.
     reported: SourceVersion,
     compatibility: Option<Compatibility>,
+    /// [`Entry::since_5_0`] of the last entry.
     since_5_0: Option<bool>,
     pre_images: Option<(CollectionUuid, bool)>,
 }

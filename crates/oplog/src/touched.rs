@@ -21,7 +21,7 @@ pub fn keys(mut entries: &[u8], found: &mut dyn FnMut(&[u8])) {
         let Ok((entry, rest)) = raw::split_document(entries) else {
             return found(EVERY_DOCUMENT);
         };
-        if of_entry(entry, &mut key, found).is_none() {
+        if report_entry_keys(entry, &mut key, found).is_none() {
             found(EVERY_DOCUMENT);
         }
         entries = rest;
@@ -29,10 +29,10 @@ pub fn keys(mut entries: &[u8], found: &mut dyn FnMut(&[u8])) {
 }
 
 /// Reports the keys of one entry, with `key` as a buffer. Returns `None` if the entry does more than change documents of users.
-fn of_entry(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
+fn report_entry_keys(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
     let entry = Entry::read(entry).ok().filter(|entry| entry.filter.is_none())?;
     if entry.op != Op::Command {
-        return of_operation(&entry, key, found);
+        return report_operation_keys(&entry, key, found);
     }
 
     let command = entry.command().ok()?;
@@ -44,12 +44,12 @@ fn of_entry(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Op
 
     for element in raw::elements(command.array()?) {
         let operation = Entry::read(element.ok()?.document()?).ok()?;
-        of_operation(&operation, key, found)?;
+        report_operation_keys(&operation, key, found)?;
     }
     Some(())
 }
 
-fn of_operation(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
+fn report_operation_keys(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
     let with_id = match operation.op {
         // Accounts leave the backup by such an entry, without a new filter. A read that skipped it would show outdated ones.
         Op::Noop if omission(operation).is_some() && holds_definitions(operation.ns) => return None,

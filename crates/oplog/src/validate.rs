@@ -13,31 +13,32 @@ pub fn document(bytes: &[u8]) -> Result<(), BsonError> {
     if bytes.len() > limits::BSON_MAX_BYTES {
         return Err(BsonError::TooLarge(bytes.len()));
     }
-    elements(bytes, 1)
+    check_elements(bytes, 1)
 }
 
-fn elements(document: &[u8], depth: usize) -> Result<(), BsonError> {
+fn check_elements(document: &[u8], depth: usize) -> Result<(), BsonError> {
     for element in raw::elements(document) {
         let element = element?;
         let inner = match element.kind {
             kind::DOCUMENT | kind::ARRAY => element.value,
             kind::CODE_WITH_SCOPE => scope(element.value)?,
             _ => {
-                scalar(element.kind, element.value)?;
+                check_scalar(element.kind, element.value)?;
                 continue;
             }
         };
         if depth >= limits::BSON_MAX_DEPTH {
             return Err(BsonError::TooDeep);
         }
-        elements(inner, depth + 1)?;
+        check_elements(inner, depth + 1)?;
     }
     Ok(())
 }
 
-fn scalar(kind: u8, value: &[u8]) -> Result<(), BsonError> {
+fn check_scalar(kind: u8, value: &[u8]) -> Result<(), BsonError> {
     match kind {
         kind::STRING | kind::CODE | kind::SYMBOL if value.last() != Some(&0) => Err(BsonError::Unterminated),
+        // Its name ends before an id of twelve bytes.
         kind::DB_POINTER if value.get(value.len().wrapping_sub(13)) != Some(&0) => Err(BsonError::Unterminated),
         kind::BOOL if value[0] > 1 => Err(BsonError::Bool(value[0])),
         _ => Ok(()),

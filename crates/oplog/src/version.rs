@@ -56,7 +56,8 @@ impl SourceVersion {
     /// 4.4.2 and 6.0.27; in which release between the last two it changed is not known. Patch 0 means that the patch
     /// release is not known: then the option stays until an update shows that it is off.
     pub(crate) fn coll_mod_resets_pre_images(self) -> bool {
-        self.major == 5 || (self.major, self.minor) == (6, 0) && (1..27).contains(&self.patch)
+        let is_early_6_0 = (self.major, self.minor) == (6, 0) && (1..27).contains(&self.patch);
+        self.major == 5 || is_early_6_0
     }
 }
 

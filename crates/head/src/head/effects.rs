@@ -165,7 +165,7 @@ impl Head {
                 form,
             } => {
                 if let Some(known) = self.collections.get(&collection) {
-                    let after = definitions::converted(&known.options, &series, form)?;
+                    let after = definitions::convert_series(&known.options, &series, form)?;
                     self.redefine(collection, after.namespace, after.options);
                     self.put_view(at, &series, after.view.as_ref())?;
                 }
@@ -317,7 +317,7 @@ impl Head {
             Effect::CollMod { collection, body } => {
                 let version = self.interpreter.version();
                 if let Some(collection) = self.collections.get_mut(&collection) {
-                    let after = definitions::modified(version, &collection.options, &collection.indexes, &body)?;
+                    let after = definitions::apply_coll_mod(version, &collection.options, &collection.indexes, &body)?;
                     collection.options = after.options;
                     collection.indexes = after.indexes;
                     collection.mixed_schema |= after.mixed_schema;

@@ -23,7 +23,7 @@ const UNORDERED: [&[u8]; 4] = [
     b"changeStreamPreAndPostImages",
 ];
 /// Options that only one type of index uses. Servers accept them for other types, and leave them out of listings there.
-const OF_ONE_TYPE: [(&str, &[&str]); 3] = [
+const OPTIONS_BY_INDEX_TYPE: [(&str, &[&str]); 3] = [
     ("2d", &["bits", "min", "max"]),
     (
         "2dsphere",
@@ -57,7 +57,7 @@ impl Canonical {
             .into_iter()
             .map(|spec| (index_name(spec).unwrap_or_default(), spec));
         let unclustered = named.filter(|(name, _)| Some(*name) != clustered);
-        let indexes = unclustered.map(|(name, spec)| (("index", name.to_vec()), index(spec)));
+        let indexes = unclustered.map(|(name, spec)| (("index", name.to_vec()), index_bytes(spec)));
 
         let options = settings
             .into_iter()
@@ -99,14 +99,14 @@ impl Canonical {
                 (_, None) => "does not exist at the source",
                 _ => "is different at the source",
             };
-            // The name of an index may have any length, and a finding may not.
+            // The name of an index may have any length, so it is shortened.
             Some(format!("the {} {:.60} {what}", key.0, String::from_utf8_lossy(&key.1)))
         })
     }
 }
 
 /// The canonical bytes of an index spec.
-fn index(spec: &[u8]) -> Vec<u8> {
+fn index_bytes(spec: &[u8]) -> Vec<u8> {
     let key = raw::find(spec, "key").ok().flatten().and_then(|key| key.document());
     let types: Vec<&str> = key
         .into_iter()
@@ -115,22 +115,24 @@ fn index(spec: &[u8]) -> Vec<u8> {
         .collect();
 
     let mut settings = settings(spec);
-    for (_, options) in OF_ONE_TYPE.iter().filter(|(name, _)| !types.contains(name)) {
+    for (_, options) in OPTIONS_BY_INDEX_TYPE.iter().filter(|(name, _)| !types.contains(name)) {
         for option in *options {
             settings.remove(option.as_bytes());
         }
     }
-    joined(settings)
+    join_fields(settings)
 }
 
 /// The fields of options or of an index that do not have their default.
 fn settings(document: &[u8]) -> BTreeMap<&[u8], Vec<u8>> {
     let fields = raw::elements(document).flatten();
-    fields.filter_map(|field| Some((field.name, setting(field)?))).collect()
+    fields
+        .filter_map(|field| Some((field.name, setting_bytes(field)?)))
+        .collect()
 }
 
 /// The canonical bytes of one setting; `None` if it is ignored or has its default.
-fn setting(field: Element<'_>) -> Option<Vec<u8>> {
+fn setting_bytes(field: Element<'_>) -> Option<Vec<u8>> {
     match (field.name, field.str(), field.number()) {
         (name, ..) if IGNORED.contains(&name) || field.bool() == Some(false) => None,
         (b"locale", Some("simple"), _)
@@ -143,9 +145,9 @@ fn setting(field: Element<'_>) -> Option<Vec<u8>> {
         (b"unique" | b"sparse" | b"background" | b"hidden", ..) => field.is_true().then(|| vec![1]),
         (name, ..) => {
             let bytes = match field.document() {
-                Some(inner) if UNORDERED.contains(&name) => joined(settings(inner)),
-                Some(inner) => ordered(inner),
-                None => value(field),
+                Some(inner) if UNORDERED.contains(&name) => join_fields(settings(inner)),
+                Some(inner) => ordered_document_bytes(inner),
+                None => value_bytes(field),
             };
             if bytes.is_empty() { None } else { Some(bytes) }
         }
@@ -153,26 +155,26 @@ fn setting(field: Element<'_>) -> Option<Vec<u8>> {
 }
 
 /// The canonical bytes of a document in which the order of fields matters.
-fn ordered(document: &[u8]) -> Vec<u8> {
-    joined(
+fn ordered_document_bytes(document: &[u8]) -> Vec<u8> {
+    join_fields(
         raw::elements(document)
             .flatten()
-            .map(|field| (field.name, value(field))),
+            .map(|field| (field.name, value_bytes(field))),
     )
 }
 
-fn joined<'a>(fields: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> Vec<u8> {
+fn join_fields<'a>(fields: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> Vec<u8> {
     let field = |(name, value): (&[u8], Vec<u8>)| [name, &[0], &value.len().to_le_bytes(), &value].concat();
     fields.into_iter().flat_map(field).collect()
 }
 
 /// The canonical bytes of a value. Integers and booleans become doubles, so that their type does not matter.
-fn value(field: Element<'_>) -> Vec<u8> {
+fn value_bytes(field: Element<'_>) -> Vec<u8> {
     let double = |number: i64| [&[kind::DOUBLE][..], &(number as f64).to_le_bytes()].concat();
     match field.kind {
         kind::INT32 | kind::INT64 => double(field.number().unwrap_or(0)),
         kind::BOOL => double(field.is_true().into()),
-        kind::DOCUMENT | kind::ARRAY => [vec![field.kind], ordered(field.value)].concat(),
+        kind::DOCUMENT | kind::ARRAY => [vec![field.kind], ordered_document_bytes(field.value)].concat(),
         other => [&[other], field.value].concat(),
     }
 }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 
 use super::fields::Fields;
-use super::series::{MIXED_SCHEMA, rebucketed};
+use super::series::{MIXED_SCHEMA, change_bucketing};
 use crate::raw::{self, BsonError, EMPTY_DOCUMENT, Element, kind};
 use crate::version::SourceVersion;
 
-/// Fields of the command that are known to be no options.
-const NO_OPTIONS: [&str; 13] = [
+/// Fields of the command that are known, but are not options of the collection.
+const IGNORED_FIELDS: [&str; 13] = [
     MIXED_SCHEMA,
     "_removeLegacyTimeseriesBucketingParametersHaveChanged",
     "timeseriesBucketingParametersHaveChanged",
@@ -39,7 +39,12 @@ pub struct Modified {
 }
 
 /// Applies the command `body` to options and indexes, as a server of this version does.
-pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body: &[u8]) -> Result<Modified, BsonError> {
+pub fn apply_coll_mod(
+    version: SourceVersion,
+    options: &[u8],
+    indexes: &[Bytes],
+    body: &[u8],
+) -> Result<Modified, BsonError> {
     let mut indexes = indexes.to_vec();
     let mut after = Fields::of(options)?;
 
@@ -88,9 +93,8 @@ pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, 
     after.write().map(Some)
 }
 
-/// Changes an option. An entry has all fields of the command, and newer servers have fields for themselves (`_remove…`,
-/// `isTimeseriesNamespace`, `recordIdsReplicated`). Only those below are options: no server would create a collection
-/// with another one, so it must not be kept.
+/// Applies one field of the command to the options. Newer servers log internal fields too, such as `isTimeseriesNamespace`. Only
+/// known options are kept, since a restore could not create a collection with any other.
 fn modify_option<'a>(
     options: &mut Fields<'a>,
     change: Element<'a>,
@@ -124,12 +128,12 @@ fn modify_option<'a>(
         b"expireAfterSeconds" if change.str() == Some("off") => options.remove("expireAfterSeconds"),
         b"timeseries" => {
             let change = change.document().unwrap_or(&EMPTY_DOCUMENT);
-            if let Some(series) = rebucketed(options.get("timeseries"), change)? {
+            if let Some(series) = change_bucketing(options.get("timeseries"), change)? {
                 options.set("timeseries", kind::DOCUMENT, series.to_vec());
             }
         }
         b"size" | b"max" | b"expireAfterSeconds" | b"viewOn" | b"pipeline" => options.set_element(change),
-        name if name.starts_with(b"$") || NO_OPTIONS.iter().any(|known| known.as_bytes() == name) => {}
+        name if name.starts_with(b"$") || IGNORED_FIELDS.iter().any(|known| known.as_bytes() == name) => {}
         name => unknown.push(String::from_utf8_lossy(name).into_owned()),
     }
     Ok(())
@@ -236,7 +240,7 @@ mod tests {
         let mut body = doc! { "collMod": "c" };
         body.extend(change.clone());
         let bytes = |document: &Document| document.to_vec().unwrap();
-        let modified = modified(version.parse().unwrap(), &bytes(before), &[], &bytes(&body)).unwrap();
+        let modified = apply_coll_mod(version.parse().unwrap(), &bytes(before), &[], &bytes(&body)).unwrap();
         Document::from_reader(&*modified.options).unwrap()
     }
 
@@ -272,7 +276,7 @@ mod tests {
             named.extend(change.clone());
             let body = doc! { "collMod": "c", "index": named }.to_vec().unwrap();
             let indexes = [Bytes::from(index(before.clone()).to_vec().unwrap())];
-            let modified = modified("6.0.27".parse().unwrap(), &EMPTY_DOCUMENT, &indexes, &body).unwrap();
+            let modified = apply_coll_mod("6.0.27".parse().unwrap(), &EMPTY_DOCUMENT, &indexes, &body).unwrap();
             let found = Document::from_reader(&*modified.indexes[0]).unwrap();
             assert_eq!(found, index(after), "{before} after {change}");
         }

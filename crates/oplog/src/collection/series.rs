@@ -61,7 +61,7 @@ pub struct Converted {
 
 /// Gives a time-series collection another form, as a change of the feature compatibility version does. A collection
 /// that has this form already stays as it is.
-pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result<Converted, BsonError> {
+pub fn convert_series(options: &[u8], series: &Namespace, form: SeriesForm) -> Result<Converted, BsonError> {
     let mut after = Fields::of(options)?;
     let old = raw::find(options, "timeseries")?.and_then(|series| series.document());
     let old = old.ok_or(BsonError::NoField("timeseries"))?;
@@ -183,7 +183,7 @@ impl<'a> Bucketing<'a> {
 }
 
 /// The option `timeseries` after a `collMod` with this `change`; `None` if it stays as it is.
-pub(super) fn rebucketed(series: Option<Element<'_>>, change: &[u8]) -> Result<Option<Bytes>, BsonError> {
+pub(super) fn change_bucketing(series: Option<Element<'_>>, change: &[u8]) -> Result<Option<Bytes>, BsonError> {
     let Some(new) = Bucketing::of(change)? else {
         return Ok(None);
     };
@@ -302,7 +302,7 @@ mod tests {
                 name: b"timeseries",
                 value: &before,
             };
-            let found = rebucketed(Some(option), &change.to_vec().unwrap()).unwrap();
+            let found = change_bucketing(Some(option), &change.to_vec().unwrap()).unwrap();
             assert_eq!(found.as_deref(), after.as_ref().map(series).as_deref(), "{change}");
         }
     }

@@ -3,6 +3,9 @@
 //!
 //! All paths are merged into one tree, and the children of each node are visited in the order of their names. New
 //! fields are added in that order. Server versions differ only in how they sort the names.
+//!
+//! For example, `{$set: {"b.y": 1, "a": 2, "b.x": 3}}` becomes the tree `a, b(x, y)`, and turns `{}` into `{a: 2, b:
+//! {x: 3, y: 1}}`.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -44,7 +47,7 @@ pub fn check(modifiers: &[u8], order: NameOrder) -> Result<(), DiffError> {
 }
 
 /// The order in which a server wrote these modifiers, if it can be seen: a server logs fields in the order in which it set them.
-pub fn written_in(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonError> {
+pub fn detect_name_order(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonError> {
     let set = raw::find(modifiers, "$set")?.and_then(|set| set.document());
     let mut previous: Option<&[u8]> = None;
     for path in set.into_iter().flat_map(raw::elements) {

@@ -31,7 +31,7 @@ pub fn check(diff: &[u8]) -> Result<(), DiffError> {
 }
 
 fn check_document(diff: &[u8], depth: usize) -> Result<(), DiffError> {
-    let depth = deeper(depth)?;
+    let depth = next_depth(depth)?;
     for edit in &Edits::read(diff)?.all {
         match edit.action {
             Action::Sub(Sub::Document(inner)) => check_document(inner, depth)?,
@@ -43,7 +43,7 @@ fn check_document(diff: &[u8], depth: usize) -> Result<(), DiffError> {
 }
 
 fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffError> {
-    let depth = deeper(depth)?;
+    let depth = next_depth(depth)?;
     let mut steps = ArrayEdits::read(diff)?;
     while let Some((_, edit)) = steps.next()? {
         match edit {
@@ -55,7 +55,7 @@ fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffError> {
     Ok(())
 }
 
-fn deeper(depth: usize) -> Result<usize, BsonError> {
+fn next_depth(depth: usize) -> Result<usize, BsonError> {
     if depth >= limits::BSON_MAX_DEPTH {
         Err(BsonError::TooDeep)
     } else {

@@ -140,8 +140,8 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// Deletes documents by their place in the server's storage. Only collections that a backup leaves out can be
-    /// followed across that.
+    /// This command deletes documents by their record ids, which a backup does not know. So it is an error, unless backups leave
+    /// that collection out.
     fn truncate_range(&self) -> Result<(), EntryProblem> {
         let namespace = self.name.str().and_then(Namespace::parse);
         let namespace = namespace.ok_or_else(|| self.bad_field("truncateRange"))?;

@@ -54,7 +54,7 @@ pub fn interpret(
         _ => {
             let id = raw::id_of(operation.o2.ok_or(BsonError::NoField("o2"))?)?;
             let key = DocumentKey::of_id(id.kind, id.value)?;
-            match update(rules, bytes, operation.o)? {
+            match read_update(rules, bytes, operation.o)? {
                 Update::Whole(new_key) if new_key != key => return Err(crate::diff::DiffError::Id.into()),
                 Update::Whole(key) => Effect::Put {
                     collection,
@@ -110,7 +110,7 @@ enum Update {
     Part(ChangeBody),
 }
 
-fn update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
+fn read_update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
     // Only a whole document has an `_id`. It may have a field `$v` as well.
     if let Some(id) = raw::find(body, "_id")? {
         return Ok(Update::Whole(DocumentKey::of_id(id.kind, id.value)?));
@@ -127,15 +127,19 @@ fn update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProb
             v2::check(diff)?;
             Ok(Update::Part(ChangeBody::V2(bytes.slice_ref(diff))))
         }
-        Some(1) => modifiers(rules, bytes, body),
-        _ if first.is_some_and(|first| first.name.starts_with(b"$")) => modifiers(rules, bytes, body),
+        Some(1) => read_modifiers(rules, bytes, body),
+        _ if first.is_some_and(|first| first.name.starts_with(b"$")) => read_modifiers(rules, bytes, body),
         _ => Ok(Update::Part(ChangeBody::ReplaceExceptId(bytes.slice_ref(body)))),
     }
 }
 
-fn modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
+fn read_modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
     // In a user's `applyOps`, names are in the order of the user, not of the server.
-    let visible_order = if rules.upsert { None } else { v1::written_in(body)? };
+    let visible_order = if rules.upsert {
+        None
+    } else {
+        v1::detect_name_order(body)?
+    };
     let order = visible_order.unwrap_or(rules.order);
     v1::check(body, order)?;
     Ok(Update::Part(ChangeBody::V1 {

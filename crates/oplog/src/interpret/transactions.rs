@@ -47,6 +47,7 @@ pub struct OpenTransactions {
     chains: BTreeMap<TransactionKey, Chain>,
     /// Commits that were applied before their entries were reached; see [`super::lookahead`].
     early: BTreeMap<TransactionKey, (Optime, Bytes)>,
+    /// The highest election term so far.
     term: i64,
 }
 
@@ -57,8 +58,13 @@ struct Chain {
     prepared: bool,
 }
 
+/// What an entry is to its chain.
 enum Role {
-    Part { prepare: bool },
+    /// More entries follow: further parts or, after a `prepare`, a commit or an abort.
+    Part {
+        prepare: bool,
+    },
+    /// The last or only `applyOps` of a chain that is not prepared. It commits the chain.
     Last,
     Commit,
     Abort,
@@ -90,13 +96,13 @@ fn key_after(entry: &Entry<'_>, last: Ts) -> TransactionKey {
     }
 }
 
-fn begins(entry: &Entry<'_>) -> bool {
+fn has_no_predecessor(entry: &Entry<'_>) -> bool {
     entry.previous.is_none_or(|previous| previous == Ts::ZERO)
 }
 
 /// Whether the entry can be the first of its chain. The first entry of an atomic batch links to an earlier write.
 fn may_begin(entry: &Entry<'_>) -> bool {
-    begins(entry) || entry.batch == Batch::Atomic
+    has_no_predecessor(entry) || entry.batch == Batch::Atomic
 }
 
 /// Whether these are all entries of the chain: the last one counts the operations.
@@ -114,7 +120,7 @@ impl OpenTransactions {
     /// The entries that take effect now, oldest first. Changes nothing; call [`OpenTransactions::record`] for that.
     pub fn decided_by(&self, bytes: &Bytes, entry: &Entry<'_>) -> Result<Vec<Bytes>, EntryProblem> {
         let chain = self.chains.get(&key(entry));
-        let linked = chain.filter(|chain| chain.is_before(entry));
+        let linked = chain.filter(|chain| chain.is_continued_by(entry));
         let role = Role::of(entry)?;
         match role {
             Role::Abort => Ok(Vec::new()),
@@ -131,7 +137,7 @@ impl OpenTransactions {
             Role::Part { .. } => Ok(Vec::new()),
             Role::Last => {
                 let mut chain: Vec<Bytes> = match linked {
-                    Some(earlier) if !begins(entry) => earlier.bytes().collect(),
+                    Some(earlier) if !has_no_predecessor(entry) => earlier.bytes().collect(),
                     _ => Vec::new(),
                 };
                 chain.push(bytes.clone());
@@ -152,7 +158,7 @@ impl OpenTransactions {
         let earlier = self
             .chains
             .remove(&key)
-            .filter(|chain| !begins(entry) && chain.is_before(entry));
+            .filter(|chain| !has_no_predecessor(entry) && chain.is_continued_by(entry));
 
         let Role::Part { prepare } = Role::of(entry)? else {
             return Ok(());
@@ -226,7 +232,7 @@ impl OpenTransactions {
 }
 
 impl Chain {
-    fn is_before(&self, entry: &Entry<'_>) -> bool {
+    fn is_continued_by(&self, entry: &Entry<'_>) -> bool {
         self.entries.last().map(|(position, _)| position.ts) == entry.previous
     }
 

@@ -57,6 +57,7 @@ impl Decimal {
 /// The largest finite double that is not above `coefficient * 10^exponent` (positive), and whether they are equal.
 pub fn floor_double(coefficient: u128, exponent: i32) -> (f64, bool) {
     let text = format!("{coefficient}e{exponent}");
+    // The power of ten of the first digit. Doubles reach from about 1e-324 to 1e308.
     let magnitude = exponent + text.find('e').unwrap_or(0) as i32 - 1;
     if magnitude > 308 {
         return (f64::MAX, false);
@@ -135,6 +136,7 @@ impl BigUint {
 
     fn times_power_of_five(&mut self, mut power: u32) {
         while power > 0 {
+            // 5^13 is the greatest power of five that fits into a limb.
             let step = power.min(13);
             self.times(5u32.pow(step));
             power -= step;

@@ -62,21 +62,23 @@ fn hash_element(md5: &mut Md5, kind: u8, name: Option<&[u8]>, value: &[u8], dept
     }
 
     match kind {
-        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => md5.update(whole(kind, value)?.to_le_bytes()),
-        kind::DOCUMENT | kind::ARRAY => members(md5, value, depth)?,
+        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => {
+            md5.update(to_integer(kind, value)?.to_le_bytes())
+        }
+        kind::DOCUMENT | kind::ARRAY => hash_members(md5, value, depth)?,
         kind::CODE_WITH_SCOPE => {
             let length = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonError::Truncated)?;
             let text_and_scope = value.get(8..).and_then(|rest| rest.split_at_checked(length));
             let (text, scope) = text_and_scope.ok_or(BsonError::Truncated)?;
             md5.update(text);
-            members(md5, scope, depth)?;
+            hash_members(md5, scope, depth)?;
         }
         _ => md5.update(value),
     }
     Ok(())
 }
 
-fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonError> {
+fn hash_members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonError> {
     for element in raw::elements(document) {
         let element = element?;
         hash_element(md5, element.kind, Some(element.name), element.value, depth + 1)?;
@@ -86,7 +88,7 @@ fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonError
 }
 
 /// Converts a number to an integer.
-fn whole(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
+fn to_integer(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
     match kind {
         kind::INT32 => Ok(i64::from(i32::from_le_bytes(fixed(value)?))),
         kind::INT64 => Ok(i64::from_le_bytes(fixed(value)?)),
@@ -98,12 +100,12 @@ fn whole(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
             // The cast limits all others to the range, and turns NaN into 0.
             Ok(if beyond { i64::MIN } else { number as i64 })
         }
-        _ => Ok(whole_decimal(&Decimal128::from_bytes(fixed(value)?).to_string())),
+        _ => Ok(round_decimal(&Decimal128::from_bytes(fixed(value)?).to_string())),
     }
 }
 
 /// The integer nearest to a decimal in text, such as `-12.5`, `1E+3`, `Infinity`. A half is rounded to the even neighbour.
-fn whole_decimal(text: &str) -> i64 {
+fn round_decimal(text: &str) -> i64 {
     let (negative, text) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text),
@@ -176,7 +178,7 @@ mod tests {
             ("-Infinity", i64::MIN),
             ("NaN", 0),
         ] {
-            assert_eq!(whole_decimal(text), number, "{text}");
+            assert_eq!(round_decimal(text), number, "{text}");
         }
     }
 }

@@ -20,33 +20,35 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 
 /// Writes the payload of a number of any type.
-pub fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonError> {
+pub fn write_payload(out: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonError> {
     match kind {
-        kind::DOUBLE => double(out, f64::from_le_bytes(fixed(value)?)),
-        kind::INT32 => double(out, f64::from(i32::from_le_bytes(fixed(value)?))),
-        kind::INT64 => integer(out, i64::from_le_bytes(fixed(value)?)),
+        kind::DOUBLE => write_double(out, f64::from_le_bytes(fixed(value)?)),
+        kind::INT32 => write_double(out, f64::from(i32::from_le_bytes(fixed(value)?))),
+        kind::INT64 => write_integer(out, i64::from_le_bytes(fixed(value)?)),
         _ => match Decimal::decode(fixed(value)?) {
             Decimal::Nan => out.push(NAN),
-            Decimal::Infinite { negative } => double(out, if negative { f64::NEG_INFINITY } else { f64::INFINITY }),
+            Decimal::Infinite { negative } => {
+                write_double(out, if negative { f64::NEG_INFINITY } else { f64::INFINITY })
+            }
             Decimal::Finite {
                 negative,
                 coefficient,
                 exponent,
-            } => finite(out, negative, coefficient, exponent),
+            } => write_finite_decimal(out, negative, coefficient, exponent),
         },
     }
     Ok(())
 }
 
-fn double(out: &mut Vec<u8>, x: f64) {
+fn write_double(out: &mut Vec<u8>, x: f64) {
     if x.is_nan() {
         out.push(NAN);
     } else {
-        signed(out, x < 0.0, x.abs(), None);
+        write_signed(out, x < 0.0, x.abs(), None);
     }
 }
 
-fn integer(out: &mut Vec<u8>, x: i64) {
+fn write_integer(out: &mut Vec<u8>, x: i64) {
     let magnitude = x.unsigned_abs();
     let nearest = magnitude as f64;
     // As u128, since rounding may reach 2^64.
@@ -56,20 +58,20 @@ fn integer(out: &mut Vec<u8>, x: i64) {
         nearest
     };
     let exact = floor as u128 == u128::from(magnitude);
-    signed(out, x < 0, floor, (!exact).then_some((u128::from(magnitude), 0)));
+    write_signed(out, x < 0, floor, (!exact).then_some((u128::from(magnitude), 0)));
 }
 
-fn finite(out: &mut Vec<u8>, negative: bool, coefficient: u128, exponent: i32) {
+fn write_finite_decimal(out: &mut Vec<u8>, negative: bool, coefficient: u128, exponent: i32) {
     if coefficient == 0 {
         out.push(ZERO);
         return;
     }
     let (floor, exact) = decimal::floor_double(coefficient, exponent);
-    signed(out, negative, floor, (!exact).then_some((coefficient, exponent)));
+    write_signed(out, negative, floor, (!exact).then_some((coefficient, exponent)));
 }
 
 /// Writes sign, `B` and rest. `rest` has the coefficient and the exponent of a magnitude that differs from `floor`.
-fn signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32)>) {
+fn write_signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32)>) {
     if floor == 0.0 && rest.is_none() {
         out.push(ZERO);
         return;
@@ -82,7 +84,7 @@ fn signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32
         None => out.push(0),
         Some((coefficient, exponent)) => {
             out.push(1);
-            decimal_digits(out, coefficient, exponent);
+            write_decimal_digits(out, coefficient, exponent);
         }
     }
 
@@ -91,7 +93,7 @@ fn signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32
     }
 }
 
-fn decimal_digits(out: &mut Vec<u8>, coefficient: u128, exponent: i32) {
+fn write_decimal_digits(out: &mut Vec<u8>, coefficient: u128, exponent: i32) {
     let text = coefficient.to_string();
     let first = exponent + text.len() as i32 - 1;
     out.extend_from_slice(&((first + 0x8000) as u16).to_be_bytes());

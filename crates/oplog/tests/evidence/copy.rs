@@ -99,7 +99,7 @@ impl Copy {
                 let Some(found) = self.collections.get_mut(&collection) else {
                     return;
                 };
-                let after = collection::converted(&found.options, &series, form).unwrap();
+                let after = collection::convert_series(&found.options, &series, form).unwrap();
                 (found.namespace, found.options) = (after.namespace, after.options);
                 let id = extended(&json!({"_id": series.to_string()}));
                 let key = DocumentKey::of_document(&id).unwrap();
@@ -122,7 +122,7 @@ impl Copy {
                 });
             }
             Effect::CollMod { collection, body } => self.with(collection, |found| {
-                let after = collection::modified(version, &found.options, &found.indexes, &body).unwrap();
+                let after = collection::apply_coll_mod(version, &found.options, &found.indexes, &body).unwrap();
                 (found.options, found.indexes) = (after.options, after.indexes);
             }),
             Effect::Omitted { .. } => panic!("no capture is filtered"),

@@ -28,7 +28,7 @@ fn random_modifiers_are_applied_byte_for_byte() {
     for (at, vector) in list(&file["vectors"]).iter().enumerate() {
         let body = base64(&vector["o"]);
         // The captures come from 4.4 servers.
-        let order = v1::written_in(&body).unwrap();
+        let order = v1::detect_name_order(&body).unwrap();
         assert_ne!(order, Some(NameOrder::Numeric), "{at}");
         shown += usize::from(order.is_some());
         assert_eq!(v1::check(&body, NameOrder::Bytewise), Ok(()));

@@ -3,7 +3,7 @@
 
 use bson::Document;
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_oplog::collection::{SeriesForm, converted, is_time_series};
+use headwater_oplog::collection::{SeriesForm, convert_series, is_time_series};
 use headwater_oplog::{EntryProblem, Interpreter};
 use serde_json::{Value, json};
 
@@ -288,10 +288,10 @@ fn a_series_that_is_converted_and_back_has_the_view_that_its_server_made() {
             }
             let name = buckets.namespace.coll.strip_prefix("system.buckets.").unwrap();
             let series = Namespace::new(&buckets.namespace.db, name);
-            let single = converted(&buckets.options, &series, SeriesForm::Single).unwrap();
+            let single = convert_series(&buckets.options, &series, SeriesForm::Single).unwrap();
             assert_eq!((&single.namespace, &single.view), (&series, &None));
             assert!(!document(&single.options).contains_key("validator"));
-            let back = converted(&single.options, &series, SeriesForm::Buckets { has_view: true }).unwrap();
+            let back = convert_series(&single.options, &series, SeriesForm::Buckets { has_view: true }).unwrap();
             assert_eq!(back.namespace, buckets.namespace);
             let views = capture.post.iter().find(|found| found.namespace.coll == "system.views");
             assert_eq!(back.view.as_ref(), views.unwrap().docs.first());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bson::{Document, RawDocumentBuf, doc};
 use headwater_dbpath::{Definition, Seed};
 use headwater_model::Namespace;
-use headwater_oplog::collection::{SeriesForm, converted};
+use headwater_oplog::collection::{SeriesForm, convert_series};
 use headwater_point::definitions;
 use headwater_point::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use headwater_point::source::{PointInTimeCollection, Source, SourceError};
@@ -196,7 +196,7 @@ impl<'a> Contents<'a> {
 
 fn view_of_series(name: &Namespace, options: &Document) -> Result<Option<Document>, SourceError> {
     let form = SeriesForm::Buckets { has_view: true };
-    let series = converted(encode(name, options)?.as_bytes(), name, form)
+    let series = convert_series(encode(name, options)?.as_bytes(), name, form)
         .map_err(|error| SourceError::malformed(name, error))?;
     series
         .view

@@ -2,7 +2,7 @@
 
 use headwater_model::limits;
 
-use super::{DiffError, Sub, deeper};
+use super::{DiffError, Sub, next_depth};
 use crate::raw::{self, BsonError, Element, Writer, kind};
 
 /// The change of one element.
@@ -70,7 +70,7 @@ impl<'a> ArrayEdits<'a> {
             _ => return Err(DiffError::Grammar("an unknown array edit")),
         };
 
-        let index = decimal(digits);
+        let index = parse_index(digits);
         let index = index.ok_or(DiffError::Grammar("an invalid array index"))?;
         if index < self.min_index || self.length.is_some_and(|length| index >= length) {
             return Err(DiffError::Grammar("array indexes out of order or beyond the length"));
@@ -81,14 +81,14 @@ impl<'a> ArrayEdits<'a> {
 }
 
 /// Parses digits as the server does here, with leading zeros allowed; `None` from 2^31 on.
-fn decimal(digits: &[u8]) -> Option<usize> {
+fn parse_index(digits: &[u8]) -> Option<usize> {
     let number: i32 = std::str::from_utf8(digits).ok()?.parse().ok()?;
     digits[0].is_ascii_digit().then_some(number as usize)
 }
 
 /// Writes the changed array.
 pub fn apply(out: &mut Vec<u8>, array: &[u8], diff: &[u8], depth: usize) -> Result<(), DiffError> {
-    let inner_depth = deeper(depth)?;
+    let inner_depth = next_depth(depth)?;
     let mut edits = ArrayEdits::read(diff)?;
     let length = edits.length;
     let mut edit = edits.next()?;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{DiffError, Sub, deeper};
+use super::{DiffError, Sub, next_depth};
 use crate::key::DocumentKey;
 use crate::raw::{self, Element, Writer, kind};
 
@@ -20,7 +20,7 @@ pub enum Action<'a> {
 pub struct Edit<'a> {
     name: &'a [u8],
     pub action: Action<'a>,
-    /// Set when an update has found its field. The others are appended.
+    /// Set when an update has found its field. An update that finds none is appended.
     found: Cell<bool>,
 }
 
@@ -32,7 +32,18 @@ pub struct Edits<'a> {
 }
 
 /// Up to this many changes, a linear search is faster than a binary one.
-const FEW: usize = 12;
+const LINEAR_SEARCH_MAX: usize = 12;
+
+/// The sections of a diff, in the order in which they must come.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Section {
+    Delete,
+    Update,
+    Insert,
+    Binary,
+    /// The only section that may repeat.
+    Sub,
+}
 
 impl<'a> Edits<'a> {
     /// Reads one level. Of sub-diffs, only the kind is determined.
@@ -42,48 +53,46 @@ impl<'a> Edits<'a> {
             by_name: Vec::new(),
         };
 
-        // Sections must come in the order of their ranks. Only sub-diffs, which have rank 4, may repeat.
-        let mut next_rank = 0;
+        let mut previous: Option<Section> = None;
         for section in raw::elements(diff) {
             let section = section?;
-            let rank = match section.name {
-                b"d" => 0,
-                b"u" => 1,
-                b"i" => 2,
-                b"b" => 3,
-                [b's', ..] => 4,
+            let current = match section.name {
+                b"d" => Section::Delete,
+                b"u" => Section::Update,
+                b"i" => Section::Insert,
+                b"b" => Section::Binary,
+                [b's', ..] => Section::Sub,
                 _ => return Err(DiffError::Grammar("an unknown section")),
             };
-            if rank < next_rank {
+            if current != Section::Sub && previous.is_some_and(|previous| current <= previous) {
                 return Err(DiffError::Grammar("sections out of order"));
             }
+            previous = Some(current);
 
-            if rank == 4 {
-                next_rank = 4;
+            if current == Section::Sub {
                 edits.add(&section.name[1..], Action::Sub(Sub::read(&section)?));
                 continue;
             }
 
-            next_rank = rank + 1;
             let fields = section
                 .document()
                 .ok_or(DiffError::Grammar("a section is not an object"))?;
             for field in raw::elements(fields) {
                 let field = field?;
-                let action = match rank {
-                    0 => Action::Delete,
-                    1 => Action::Update(field),
-                    2 => Action::Insert(field),
+                let action = match current {
+                    Section::Delete => Action::Delete,
+                    Section::Update => Action::Update(field),
+                    Section::Insert => Action::Insert(field),
                     _ => Action::Binary(Binary::read(field)?),
                 };
                 edits.add(field.name, action);
             }
         }
 
-        if next_rank == 0 {
+        if previous.is_none() {
             return Err(DiffError::Grammar("no section"));
         }
-        edits.indexed()
+        edits.build_index()
     }
 
     fn add(&mut self, name: &'a [u8], action: Action<'a>) {
@@ -95,8 +104,8 @@ impl<'a> Edits<'a> {
     }
 
     /// Fills `by_name` if there are many changes, and rejects a name that occurs twice.
-    fn indexed(mut self) -> Result<Self, DiffError> {
-        let has_duplicate = if self.all.len() <= FEW {
+    fn build_index(mut self) -> Result<Self, DiffError> {
+        let has_duplicate = if self.all.len() <= LINEAR_SEARCH_MAX {
             let repeats_name =
                 |(at, edit): (usize, &Edit<'_>)| self.all[..at].iter().any(|other| other.name == edit.name);
             self.all.iter().enumerate().any(repeats_name)
@@ -127,7 +136,7 @@ impl<'a> Edits<'a> {
 
     /// Writes the changed document.
     pub fn apply(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffError> {
-        let inner_depth = deeper(depth)?;
+        let inner_depth = next_depth(depth)?;
         let writer = Writer::begin(out);
         for field in raw::elements(document) {
             let field = field?;
@@ -154,6 +163,7 @@ impl Edit<'_> {
         let is_id = depth == 1 && old.name == b"_id";
         match self.action {
             Action::Delete if is_id => raw::element(out, old),
+            // An insert moves an existing field to the end, where `Edits::apply` writes it.
             Action::Delete | Action::Insert(_) => {}
             Action::Update(field) => {
                 if is_id && DocumentKey::of_id(field.kind, field.value)? != DocumentKey::of_id(old.kind, old.value)? {
@@ -191,6 +201,7 @@ impl<'a> Binary<'a> {
     /// an initial sync may apply a delta to a later and shorter value. Since every later delta changes what is there, a
     /// null would lose the column permanently.
     fn apply(self, out: &mut Vec<u8>, old: Element<'_>) {
+        // A binary value has four bytes of length and one of subtype before its data.
         let kept = match old.value.split_first_chunk::<5>() {
             Some((head, bytes)) if old.kind == kind::BINARY => bytes.get(..self.offset).map(|kept| (head[4], kept)),
             _ => None,
