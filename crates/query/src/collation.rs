@@ -24,14 +24,14 @@ const LOCALES: [&str; 13] = [
 ];
 const ADVICE: &str = "use the collation {locale: 'simple'}";
 
-/// The rules by which texts are compared.
+/// The rules by which texts are compared. The simple collation has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collation(Option<Rules>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rules {
     Root(Options),
-    /// The parts that are not supported, and the other options.
+    /// A description of the parts that are not supported, for errors, and the other options. No text has a known key.
     Unsupported(String, Options),
 }
 
@@ -43,7 +43,7 @@ impl Collation {
 
     /// Parses a collation, from a query or from the options of a collection. The empty document is the simple one.
     pub fn parse(collation: &RawDocument) -> Result<Collation> {
-        let collation = value::checked(collation)?;
+        let collation = value::validate_query(collation)?;
         let fields = value::members(collation)?;
 
         let mut unsupported_parts = Vec::new();
@@ -133,6 +133,7 @@ impl Collation {
             });
         };
 
+        // The key in which each text without a known key stands for its lower or upper bound, and the error of the first such text.
         let bound = |is_high: bool| {
             let mut replaced = Vec::new();
             let mut first_error = None;

@@ -44,7 +44,7 @@ impl Context {
     }
 
     /// Whether it answers as this release or a later one.
-    pub(crate) fn is_since(&self, major: u32, minor: u32) -> bool {
+    pub(crate) fn is_version_at_least(&self, major: u32, minor: u32) -> bool {
         self.version
             .is_some_and(|version| (version.major, version.minor) >= (major, minor))
     }
@@ -56,7 +56,7 @@ impl Context {
             random: Some(Arc::new(seed.into())),
             ..self
         };
-        context.with_variables(value::checked(variables)?, Value::missing())
+        context.with_variables(value::validate_query(variables)?, Value::missing())
     }
 
     /// This context with more variables, whose expressions are evaluated for `root`.
@@ -70,7 +70,8 @@ impl Context {
         Ok(inner)
     }
 
-    /// A filter with all that [`Filter::of_selection`] needs in another process, or `None` if only this one can evaluate it.
+    /// Encodes a *selection*: a filter together with its context, which [`Filter::of_selection`] parses in another process.
+    /// Returns `None` if only this process can evaluate the filter.
     /// `collation` is the document from which the collation of this context was parsed.
     pub fn selection(&self, filter: &RawDocument, collation: &RawDocumentBuf) -> Option<Vec<u8>> {
         let document = |bytes: &[u8]| Value::new(kind::DOCUMENT, bytes.to_vec());
@@ -92,13 +93,13 @@ impl Context {
 
     /// The context and the filter of a selection.
     pub(crate) fn of_selection(selection: &[u8]) -> Result<(Context, &[u8])> {
-        value::checked(value::framed(selection)?)?;
-        let part = |name| raw::find(selection, name)?.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), value::document_of);
+        value::validate_query(value::as_raw_document(selection)?)?;
+        let part = |name| raw::find(selection, name)?.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), value::document_argument);
 
         let variables = value::members(part("variables")?)?.into_iter();
         let variables = variables.map(|variable| (variable.name.to_vec(), Value::from(variable)));
         let version = raw::find(selection, "version")?.and_then(|version| version.str()?.parse().ok());
-        let collation = Collation::parse(value::framed(part("collation")?)?)?;
+        let collation = Collation::parse(value::as_raw_document(part("collation")?)?)?;
 
         let context = Context {
             variables: Arc::new(variables.collect()),

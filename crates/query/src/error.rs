@@ -50,7 +50,7 @@ pub(crate) fn unsupported(what: impl Into<String>, cure: &'static str) -> QueryE
 }
 
 /// Rejects a `count` above `limit`. `what` names the counted things, such as "fields in a sort".
-pub(crate) fn at_most(count: usize, limit: usize, what: &str) -> Result<()> {
+pub(crate) fn check_limit(count: usize, limit: usize, what: &str) -> Result<()> {
     if count > limit {
         return Err(QueryError::Limit(format!(
             "there are more than {limit} {what}: use a smaller query"

@@ -17,14 +17,14 @@ use headwater_model::limits;
 use headwater_oplog::raw::kind;
 
 use self::operators::Function;
-pub(crate) use self::parse::{Parser, named, variable_name};
-use crate::error::{Result, at_most, invalid};
+pub(crate) use self::parse::{Parser, named_arguments, only_argument, variable_name};
+use crate::error::{Result, check_limit, invalid};
 use crate::owned::Value;
 use crate::pattern::Pattern;
 use crate::value::{all, any};
 use crate::{Context, QueryError, interrupt};
 
-/// What a value counts beside its bytes: its handle and its allocation.
+/// The memory that a value takes beside its bytes: its handle and its allocation.
 pub(crate) const VALUE_OVERHEAD: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -32,15 +32,18 @@ pub(crate) enum Expression {
     Constant(Value),
     /// An index into [`Scope::variables`].
     Variable(usize),
+    /// A field path below a variable. `$a.b` is the path `a.b` below `$$ROOT`.
     Path(Box<Expression>, Vec<String>),
     Array(Vec<Expression>),
     Document(Vec<(Vec<u8>, Expression)>),
+    /// The name, the function and the arguments of an operator in [`operators`].
     Call(&'static str, Function, Vec<Expression>),
     And(Vec<Expression>),
     Or(Vec<Expression>),
     IfNull(Vec<Expression>),
     /// Conditions with their results.
     Switch(Vec<(Expression, Expression)>),
+    /// The values of the new variables, and the body.
     Let(Vec<Expression>, Box<Expression>),
     /// The input and the body.
     Map(Box<[Expression; 2]>),
@@ -57,7 +60,7 @@ pub(crate) struct Scope<'a> {
     /// The document, and then the bound variables from the outermost on.
     variables: Vec<Value>,
     /// The bytes of all values so far, which [`limits::EXPRESSION_MAX_BYTES`] limits.
-    spent: usize,
+    charged_bytes: usize,
 }
 
 impl<'a> Scope<'a> {
@@ -65,7 +68,7 @@ impl<'a> Scope<'a> {
         Scope {
             context,
             variables: vec![root],
-            spent: 0,
+            charged_bytes: 0,
         }
     }
 
@@ -78,9 +81,9 @@ impl<'a> Scope<'a> {
     /// Counts a value of so many bytes against the limit.
     pub fn charge(&mut self, bytes: usize) -> Result<()> {
         interrupt::check()?;
-        self.spent += VALUE_OVERHEAD + bytes;
-        at_most(
-            self.spent,
+        self.charged_bytes += VALUE_OVERHEAD + bytes;
+        check_limit(
+            self.charged_bytes,
             limits::EXPRESSION_MAX_BYTES,
             "bytes to compute for one document",
         )
@@ -100,7 +103,7 @@ impl<'a> Scope<'a> {
                 Value::document(fields.iter().map(|(name, _)| name).zip(values))
             }
             Expression::Call(name, function, arguments) => {
-                function(&self.evaluate_all(arguments)?, self.context).map_err(|error| within(name, error))
+                function(&self.evaluate_all(arguments)?, self.context).map_err(|error| name_operator_in(name, error))
             }
             Expression::And(terms) => all(terms, |term| self.holds(term)).map(Value::from),
             Expression::Or(terms) => any(terms, |term| self.holds(term)).map(Value::from),
@@ -150,7 +153,7 @@ impl<'a> Scope<'a> {
                 text if text.kind == kind::STRING || text.is_nullish() => {
                     pattern.matches(text.element()).map(Value::from)
                 }
-                other => Err(within("$regexMatch", other.is_not("a string"))),
+                other => Err(name_operator_in("$regexMatch", other.type_error("a string"))),
             },
         }
     }
@@ -183,7 +186,7 @@ impl<'a> Scope<'a> {
     ) -> Result<Value> {
         match self.evaluate(input)? {
             input if input.is_nullish() => Ok(Value::null()),
-            input => body(self, input.items().map_err(|error| within(name, error))?),
+            input => body(self, input.items().map_err(|error| name_operator_in(name, error))?),
         }
     }
 
@@ -223,7 +226,7 @@ fn follow(scope: &mut Scope<'_>, value: Value, path: &[String]) -> Result<Value>
 }
 
 /// Names the operator in the error about one of its arguments.
-pub(crate) fn within(operator: &str, error: QueryError) -> QueryError {
+pub(crate) fn name_operator_in(operator: &str, error: QueryError) -> QueryError {
     match error {
         QueryError::Invalid(problem) => invalid(format!("in {operator}, {problem}")),
         other => other,

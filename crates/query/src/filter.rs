@@ -37,21 +37,22 @@ impl Filter {
 
     /// Like [`Filter::parse`], with the version and the variables of a context.
     pub fn parse_in(filter: &RawDocument, context: &Context) -> Result<Filter> {
-        Filter::in_context(value::checked(filter)?, context)
+        Filter::parse_validated(value::validate_query(filter)?, context)
     }
 
     /// Like [`Filter::parse_in`], for a caller that has put long lists into the filter and limits them itself.
     pub fn parse_of_any_size(filter: &RawDocument, context: &Context) -> Result<Filter> {
-        Filter::in_context(value::well_formed(filter.as_bytes())?, context)
+        Filter::parse_validated(value::validate_structure(filter.as_bytes())?, context)
     }
 
     /// Parses what [`Context::selection`] wrote.
     pub fn of_selection(selection: &[u8]) -> Result<Filter> {
         let (context, filter) = Context::of_selection(selection)?;
-        Filter::in_context(filter, &context)
+        Filter::parse_validated(filter, &context)
     }
 
-    pub(crate) fn in_context(filter: &[u8], context: &Context) -> Result<Filter> {
+    /// Parses a filter that the caller has validated.
+    pub(crate) fn parse_validated(filter: &[u8], context: &Context) -> Result<Filter> {
         Ok(Filter {
             clause: Parser::new(context).clause(filter)?,
             collation: context.collation.clone(),
@@ -96,7 +97,7 @@ impl Clause {
             }
             Clause::Field(path, condition) => {
                 let reached = path::follow(document, path)?;
-                condition.holds(&|predicate| Search { predicate, collation }.at(reached))
+                condition.holds(&|predicate| Search { predicate, collation }.matches_at(reached))
             }
         }
     }
@@ -157,12 +158,13 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn at(&self, reached: Option<Reached<'_>>) -> Result<bool> {
+    /// Searches from where [`path::follow`] has stopped: at a missing field, at an array on the way, or at the end of the path.
+    fn matches_at(&self, reached: Option<Reached<'_>>) -> Result<bool> {
         let Some(Reached { value, rest }) = reached else {
             return Ok(self.predicate.holds_for_missing());
         };
         if !rest.is_empty() {
-            return self.through(value.value, rest);
+            return self.matches_in_array(value.value, rest);
         }
 
         let holds = |value| self.predicate.holds(value, self.collation);
@@ -173,18 +175,19 @@ impl Search<'_> {
         holds(value)
     }
 
-    /// Continues a path in an array. Its next part names a field of every document there, and also a position.
-    fn through(&self, array: &[u8], path: &[String]) -> Result<bool> {
+    /// Continues a path in an array. Its next part can name a field of the elements or a position: `a.0` finds the 7 both in
+    /// `{a: [{"0": 7}]}` and in `{a: [7]}`.
+    fn matches_in_array(&self, array: &[u8], path: &[String]) -> Result<bool> {
         any(raw::elements(array), |element| {
             let element = element?;
-            if element.kind == kind::DOCUMENT && self.at(path::follow(element.value, path)?)? {
+            if element.kind == kind::DOCUMENT && self.matches_at(path::follow(element.value, path)?)? {
                 return Ok(true);
             }
             match path {
                 [position, rest @ ..] if position.as_bytes() == element.name => match element.kind {
                     _ if rest.is_empty() => self.predicate.holds(element, self.collation),
-                    kind::DOCUMENT => self.at(path::follow(element.value, rest)?),
-                    kind::ARRAY => self.through(element.value, rest),
+                    kind::DOCUMENT => self.matches_at(path::follow(element.value, rest)?),
+                    kind::ARRAY => self.matches_in_array(element.value, rest),
                     _ => Ok(false),
                 },
                 _ => Ok(false),

@@ -6,7 +6,7 @@ use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 
 use crate::collation::Bounds;
-use crate::error::{Result, at_most, invalid};
+use crate::error::{Result, check_limit, invalid};
 use crate::{Collation, QueryError, value};
 
 /// A BSON value, or the absence of one. Cheap to clone.
@@ -58,7 +58,7 @@ impl Value {
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_missing()) {
             raw::name(&mut out, value.kind, name.as_ref());
             out.extend_from_slice(&value.bytes);
-            at_most(out.len(), limits::BSON_MAX_BYTES, "bytes in a computed value")?;
+            check_limit(out.len(), limits::BSON_MAX_BYTES, "bytes in a computed value")?;
         }
         writer.end(&mut out)?;
         Ok(Value::new(kind::DOCUMENT, out))
@@ -73,7 +73,7 @@ impl Value {
     }
 
     /// A copy that does not keep the surrounding document in memory.
-    pub fn detached(&self) -> Value {
+    pub fn deep_copy(&self) -> Value {
         self.element().into()
     }
 
@@ -95,16 +95,16 @@ impl Value {
 
     /// A key that compares as the value does.
     pub fn key(&self, collation: &Collation) -> Result<DocumentKey> {
-        collation.key(self.compared())
+        collation.key(self.comparable_element())
     }
 
-    /// What is known about that key.
+    /// What is known about the key, even if the collation cannot compute it.
     pub fn bounds(&self, collation: &Collation) -> Result<Bounds> {
-        collation.bounds(self.compared())
+        collation.bounds(self.comparable_element())
     }
 
     /// A missing value compares like undefined.
-    fn compared(&self) -> Element<'_> {
+    fn comparable_element(&self) -> Element<'_> {
         let kind = if self.is_missing() { kind::UNDEFINED } else { self.kind };
         Element { kind, ..self.element() }
     }
@@ -117,19 +117,19 @@ impl Value {
     }
 
     /// The error for a value of the wrong type.
-    pub fn is_not(&self, wanted: &str) -> QueryError {
+    pub fn type_error(&self, wanted: &str) -> QueryError {
         invalid(format!("a value of the type {} is not {wanted}", self.type_name()))
     }
 
     pub fn text(&self) -> Result<&str> {
-        let text = self.element().text().ok_or_else(|| self.is_not("a string"))?;
+        let text = self.element().text().ok_or_else(|| self.type_error("a string"))?;
         Ok(str::from_utf8(text).map_err(|_| BsonError::Text)?)
     }
 
     /// A number of any type that is a 32-bit integer.
     pub fn small_integer(&self) -> Result<i64> {
         let number = value::integer(self.element()).filter(|number| i32::try_from(*number).is_ok());
-        number.ok_or_else(|| self.is_not("a 32-bit integer"))
+        number.ok_or_else(|| self.type_error("a 32-bit integer"))
     }
 
     /// The milliseconds of a date.
@@ -142,14 +142,14 @@ impl Value {
     }
 
     pub fn items(&self) -> Result<Vec<Value>> {
-        let array = self.element().array().ok_or_else(|| self.is_not("an array"))?;
-        raw::elements(array).map(|item| Ok(self.part(item?))).collect()
+        let array = self.element().array().ok_or_else(|| self.type_error("an array"))?;
+        raw::elements(array).map(|item| Ok(self.share_element(item?))).collect()
     }
 
     pub fn fields(&self) -> Result<Vec<(&[u8], Value)>> {
-        let document = self.element().document().ok_or_else(|| self.is_not("a document"))?;
+        let document = self.element().document().ok_or_else(|| self.type_error("a document"))?;
         raw::elements(document)
-            .map(|field| Ok(field.map(|field| (field.name, self.part(field)))?))
+            .map(|field| Ok(field.map(|field| (field.name, self.share_element(field)))?))
             .collect()
     }
 
@@ -159,11 +159,11 @@ impl Value {
             .element()
             .document()
             .map_or(Ok(None), |fields| raw::find(fields, name))?;
-        Ok(found.map_or_else(Value::missing, |field| self.part(field)))
+        Ok(found.map_or_else(Value::missing, |field| self.share_element(field)))
     }
 
     /// This document with another value on a path. Whatever is on the way and no document is replaced.
-    pub fn with(&self, path: &[String], value: Value) -> Result<Value> {
+    pub fn with_value_at(&self, path: &[String], value: Value) -> Result<Value> {
         let Some((name, rest)) = path.split_first() else {
             return Ok(value);
         };
@@ -174,14 +174,14 @@ impl Value {
             Vec::new()
         };
         match fields.iter_mut().find(|(known, _)| *known == name.as_bytes()) {
-            Some((_, old)) => *old = old.with(rest, value)?,
-            None => fields.push((name.as_bytes(), Value::missing().with(rest, value)?)),
+            Some((_, old)) => *old = old.with_value_at(rest, value)?,
+            None => fields.push((name.as_bytes(), Value::missing().with_value_at(rest, value)?)),
         }
         Value::document(fields)
     }
 
     /// All values on a path, as `distinct` and `$lookup` find them: an array stands for its items.
-    pub fn leaves(&self, path: &[String], found: &mut Vec<Value>) -> Result<()> {
+    pub fn collect_values(&self, path: &[String], found: &mut Vec<Value>) -> Result<()> {
         match (self.kind, path) {
             (MISSING, _) => {}
             (kind::ARRAY, []) => found.extend(self.items()?),
@@ -189,19 +189,20 @@ impl Value {
             (kind::ARRAY, [position, rest @ ..]) if position.parse::<u32>().is_ok() => {
                 Value::new(kind::DOCUMENT, self.bytes.clone())
                     .field(position)?
-                    .leaves(rest, found)?;
+                    .collect_values(rest, found)?;
             }
             (kind::ARRAY, [name, rest @ ..]) => {
                 for item in self.items()? {
-                    item.field(name)?.leaves(rest, found)?;
+                    item.field(name)?.collect_values(rest, found)?;
                 }
             }
-            (_, [name, rest @ ..]) => self.field(name)?.leaves(rest, found)?,
+            (_, [name, rest @ ..]) => self.field(name)?.collect_values(rest, found)?,
         }
         Ok(())
     }
 
-    fn part(&self, inner: Element<'_>) -> Value {
+    /// An element of this document or array as a value, without copying its bytes.
+    fn share_element(&self, inner: Element<'_>) -> Value {
         Value::new(inner.kind, self.bytes.slice_ref(inner.value))
     }
 }

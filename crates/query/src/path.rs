@@ -3,7 +3,7 @@
 use headwater_model::limits;
 use headwater_oplog::raw::{self, BsonError, Element, kind};
 
-use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::error::{Result, check_limit, invalid, quoted, unsupported};
 
 /// The fields of a DBRef, which begin with `$` but are no operators.
 pub const DBREF_FIELDS: [&[u8]; 3] = [b"$ref", b"$id", b"$db"];
@@ -16,9 +16,9 @@ pub fn parse(path: &[u8]) -> Result<Vec<String>> {
     }
 
     let parts = str::from_utf8(path).map_err(|_| BsonError::Text)?.split('.');
-    at_most(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+    check_limit(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
     let positions = parts.clone().filter(|part| part.parse::<u32>().is_ok());
-    at_most(positions.count(), limits::FIELD_PATH_MAX_POSITIONS, "numbers in a path")?;
+    check_limit(positions.count(), limits::FIELD_PATH_MAX_POSITIONS, "numbers in a path")?;
     Ok(parts.map(str::to_owned).collect())
 }
 

@@ -1,10 +1,16 @@
 //! Regular expressions. They run in PCRE, as in MongoDB: other libraries accept the same patterns with another meaning,
 //! for example of `$`, `\d` and `\b`.
 //!
-//! A call of PCRE cannot be interrupted, and its limit on steps applies to each start position. A pattern that repeats a group
-//! can take exponential time at each, so its limit is lowered as the text grows. A search that reaches it is repeated in windows
-//! of start positions, which share one limit, with a check for an interrupt before each. Other patterns run in one call: PCRE
-//! skips most of their start positions, and windows would make that linear search quadratic.
+//! A call of PCRE cannot be interrupted, so each call must be short. PCRE's limit on steps does not ensure that, since it
+//! applies anew at each position where a match could start. A pattern that repeats a group, such as `(a+)+b`, can take
+//! exponential time at every position. It is searched like this:
+//!
+//! 1. One call searches the whole text. The longer the text, the lower the limit for each position.
+//! 2. If that reaches the limit, the start positions are divided into *windows*. Each window is one call, whose positions share
+//!    one limit. Interrupts are checked between the calls.
+//! 3. A window that reaches the limit is divided again. If a single position reaches it, the query fails.
+//!
+//! Other patterns always run in one call: PCRE skips most of their start positions, and windows would make that search quadratic.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -13,20 +19,20 @@ use headwater_model::limits;
 use headwater_oplog::raw::{BsonError, Element};
 use pcre2::bytes::{Regex, RegexBuilder};
 
-use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::error::{Result, check_limit, invalid, quoted, unsupported};
 use crate::{QueryError, value};
 
 /// The steps of one call for all start positions together, which take less than a second.
 const CALL_MAX_STEPS: usize = 25 * limits::PATTERN_MAX_STEPS;
-/// The classes of texts by their most bytes. PCRE takes a limit only as part of a pattern, so each class has its own.
-const LENGTHS: [usize; 5] = [1 << 8, 1 << 12, 1 << 16, 1 << 20, limits::BSON_MAX_BYTES];
-/// The start positions in a window. One that reaches the limit is split into those of the next size.
-const WINDOWS: [usize; 3] = [1 << 15, 1 << 7, 1];
+/// The greatest length in each class of texts. PCRE takes a limit only as part of a pattern, which is thus compiled for each class.
+const LENGTH_CLASSES: [usize; 5] = [1 << 8, 1 << 12, 1 << 16, 1 << 20, limits::BSON_MAX_BYTES];
+/// The number of start positions in a window, at each level of division.
+const WINDOW_SIZES: [usize; 3] = [1 << 15, 1 << 7, 1];
 /// Verbs, recursion of the whole pattern and `\G` have another meaning within a window.
 const NOT_IN_WINDOWS: [&str; 6] = ["(*", "(?R", "(?0", r"\g<0", r"\g'0", r"\G"];
 
 /// A form of a pattern that is compiled at its first use.
-type Form = OnceLock<std::result::Result<Regex, pcre2::Error>>;
+type LazyRegex = OnceLock<std::result::Result<Regex, pcre2::Error>>;
 
 #[derive(Clone, Debug)]
 pub struct Pattern {
@@ -34,13 +40,13 @@ pub struct Pattern {
     flags: Vec<u8>,
     repeats_group: bool,
     builder: RegexBuilder,
-    by_length: Arc<[Form; LENGTHS.len()]>,
-    by_window: Arc<[Form; WINDOWS.len()]>,
+    by_length: Arc<[LazyRegex; LENGTH_CLASSES.len()]>,
+    by_window: Arc<[LazyRegex; WINDOW_SIZES.len()]>,
 }
 
 impl Pattern {
     pub fn compile(source: &[u8], flags: &[u8]) -> Result<Pattern> {
-        at_most(source.len(), limits::PATTERN_MAX_BYTES, "bytes in a regular expression")?;
+        check_limit(source.len(), limits::PATTERN_MAX_BYTES, "bytes in a regular expression")?;
         let source = str::from_utf8(source).map_err(|_| BsonError::Text)?;
         let invalid_pattern = |problem: &str| {
             invalid(format!(
@@ -111,7 +117,7 @@ impl Pattern {
         let end = starts.end;
         let mut window_starts = starts
             .filter(|at| text.is_char_boundary(*at))
-            .step_by(WINDOWS[level])
+            .step_by(WINDOW_SIZES[level])
             .peekable();
         let windows = std::iter::from_fn(|| Some(window_starts.next()?..window_starts.peek().copied().unwrap_or(end)));
 
@@ -130,15 +136,17 @@ impl Pattern {
                 .as_ref();
         }
 
-        let class = LENGTHS.partition_point(|most| *most < length).min(LENGTHS.len() - 1);
+        let class = LENGTH_CLASSES
+            .partition_point(|most| *most < length)
+            .min(LENGTH_CLASSES.len() - 1);
         self.by_length[class]
-            .get_or_init(|| self.build(&self.source, CALL_MAX_STEPS / LENGTHS[class]))
+            .get_or_init(|| self.build(&self.source, CALL_MAX_STEPS / LENGTH_CLASSES[class]))
             .as_ref()
     }
 
-    /// The compiled pattern that tries only the start positions of one window of `WINDOWS[level]`, if the pattern allows windows.
+    /// The compiled pattern that tries only the start positions of one window at `level`, if the pattern allows windows.
     fn for_window(&self, level: usize) -> Option<&Regex> {
-        let skipped = WINDOWS.get(level)? - 1;
+        let skipped = WINDOW_SIZES.get(level)? - 1;
         let body = self.source.trim_start_matches("(*UCP)");
         let options = self.source.strip_suffix(body)?;
         if !self.repeats_group || NOT_IN_WINDOWS.iter().any(|part| body.contains(part)) {
@@ -150,7 +158,8 @@ impl Pattern {
         let body = rest.filter(|rest| !rest.starts_with('+')).unwrap_or(body);
 
         let form = self.by_window[level].get_or_init(|| {
-            // The end closes a quotation or a comment that the pattern has left open.
+            // `\G` anchors the search at the start of the window, and the lazy `.{0,n}?` tries each of its positions.
+            // `\E(?x)` and the newline close a quotation or a comment that the user's pattern has left open.
             let source = format!("{options}\\G(?s:.{{0,{skipped}}}?)(?:{body}\\E(?x)\n)");
             self.build(&source, limits::PATTERN_MAX_STEPS)
         });

@@ -13,10 +13,10 @@ use headwater_oplog::raw::{Element, kind};
 pub use self::collect::Collector;
 pub use self::lookup::{Foreign, Lookup};
 pub use self::transform::{Transform, Unwind};
-use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
-use crate::expression::named;
+use crate::error::{ON_A_SERVER, Result, check_limit, invalid, quoted, unsupported};
+use crate::expression::named_arguments;
 use crate::owned::Value;
-use crate::value::{self, document_of, framed, list, members, needs};
+use crate::value::{self, argument_error, as_raw_document, document_argument, list, members};
 use crate::{Context, Filter, Sort, path};
 
 /// The documents that a step produces, one at a time.
@@ -36,7 +36,7 @@ pub enum Stage {
     Limit(u64),
     /// `$sort`.
     Sort(Sort),
-    /// Another stage that answers after its last document.
+    /// A stage such as `$group`, which needs all of its input before it has a result.
     Collect(Collector),
     /// `$lookup`.
     Lookup(Lookup),
@@ -53,8 +53,8 @@ pub enum Stage {
 impl Stage {
     /// Parses the BSON array of a pipeline.
     pub fn parse_all(pipeline: &[u8], context: &Context) -> Result<Vec<Stage>> {
-        let listed = members(value::checked(framed(pipeline)?)?)?;
-        at_most(listed.len(), limits::PIPELINE_MAX_STAGES, "stages in the pipeline")?;
+        let listed = members(value::validate_query(as_raw_document(pipeline)?)?)?;
+        check_limit(listed.len(), limits::PIPELINE_MAX_STAGES, "stages in the pipeline")?;
 
         let mut stages = Vec::new();
         for stage in listed {
@@ -80,15 +80,15 @@ impl Stage {
     }
 
     fn parse(stage: Element<'_>, context: &Context) -> Result<Stage> {
-        let document = || framed(document_of(stage)?);
+        let document = || as_raw_document(document_argument(stage)?);
         Ok(match stage.name {
             b"$sort" | b"$project" | b"$facet" if document()?.is_empty() => {
-                return Err(needs(stage, "one or more fields"));
+                return Err(argument_error(stage, "one or more fields"));
             }
             b"$match" => Stage::matching(document()?, context)?,
             b"$sort" => Stage::sorting(document()?, context)?,
-            b"$skip" => Stage::Skip(number(stage, 0)?),
-            b"$limit" => Stage::Limit(number(stage, 1)?),
+            b"$skip" => Stage::Skip(integer_at_least(stage, 0)?),
+            b"$limit" => Stage::Limit(integer_at_least(stage, 1)?),
             b"$project" | b"$addFields" | b"$set" | b"$unset" | b"$replaceRoot" | b"$replaceWith" => {
                 Stage::Transform(Transform::parse(stage, context)?)
             }
@@ -97,15 +97,15 @@ impl Stage {
             b"$lookup" => Stage::Lookup(Lookup::parse(stage, context)?),
             b"$unionWith" if stage.kind == kind::STRING => Stage::Union(text(Some(stage))?.to_owned(), Vec::new()),
             b"$unionWith" => {
-                let [collection, pipeline] = named(stage, ["coll", "pipeline"], 1)?;
-                let stages = pipeline.map_or(Ok(Vec::new()), |pipeline| nested(pipeline, context))?;
+                let [collection, pipeline] = named_arguments(stage, ["coll", "pipeline"], 1)?;
+                let stages = pipeline.map_or(Ok(Vec::new()), |pipeline| parse_subpipeline(pipeline, context))?;
                 Stage::Union(text(collection)?.to_owned(), stages)
             }
             b"$facet" => {
                 let facet = |facet: Element<'_>| {
                     Ok((
                         String::from_utf8_lossy(&path::field_name(facet.name)?).into_owned(),
-                        nested(facet, context)?,
+                        parse_subpipeline(facet, context)?,
                     ))
                 };
                 Stage::Facet(members(stage.value)?.into_iter().map(facet).collect::<Result<_>>()?)
@@ -117,11 +117,11 @@ impl Stage {
     }
 
     /// How many documents these stages need of their input, if a `$limit` bounds it.
-    pub fn needed(stages: &[Stage]) -> Option<u64> {
+    pub fn input_limit(stages: &[Stage]) -> Option<u64> {
         match stages.split_first()? {
             (Stage::Limit(limit), _) => Some(*limit),
-            (Stage::Skip(skipped), rest) => Stage::needed(rest)?.checked_add(*skipped),
-            (Stage::Transform(_) | Stage::Lookup(_), rest) => Stage::needed(rest),
+            (Stage::Skip(skipped), rest) => Stage::input_limit(rest)?.checked_add(*skipped),
+            (Stage::Transform(_) | Stage::Lookup(_), rest) => Stage::input_limit(rest),
             _ => None,
         }
     }
@@ -129,30 +129,30 @@ impl Stage {
 
 /// A document with an array of documents in the field `name`.
 pub fn with_array(document: Bytes, name: &str, items: Vec<Bytes>) -> Result<Bytes> {
-    let array = Value::array(items.into_iter().map(root))?;
-    Ok(root(document).with(&[name.to_owned()], array)?.bytes)
+    let array = Value::array(items.into_iter().map(document_value))?;
+    Ok(document_value(document).with_value_at(&[name.to_owned()], array)?.bytes)
 }
 
-fn root(document: Bytes) -> Value {
+fn document_value(document: Bytes) -> Value {
     Value::new(kind::DOCUMENT, document)
 }
 
-fn nested(pipeline: Element<'_>, context: &Context) -> Result<Vec<Stage>> {
+fn parse_subpipeline(pipeline: Element<'_>, context: &Context) -> Result<Vec<Stage>> {
     list(pipeline)?;
     Stage::parse_all(pipeline.value, context)
 }
 
-fn number(argument: Element<'_>, least: i64) -> Result<u64> {
+fn integer_at_least(argument: Element<'_>, least: i64) -> Result<u64> {
     let number = value::integer(argument).filter(|number| *number >= least);
     number
         .map(i64::unsigned_abs)
-        .ok_or_else(|| needs(argument, &format!("an integer of {least} or more")))
+        .ok_or_else(|| argument_error(argument, &format!("an integer of {least} or more")))
 }
 
 /// The text of an argument; empty if it is left out.
 fn text(argument: Option<Element<'_>>) -> Result<&str> {
     argument.map_or(Ok(""), |argument| {
-        argument.str().ok_or_else(|| needs(argument, "a string"))
+        argument.str().ok_or_else(|| argument_error(argument, "a string"))
     })
 }
 

@@ -32,7 +32,7 @@ struct Plain {
     /// Whether fields without a rule are left out.
     is_inclusion: bool,
     /// The fields with `$elemMatch`, in the order in which an inclusion writes them after all others.
-    appended: Vec<String>,
+    elem_match_fields: Vec<String>,
     collation: Collation,
 }
 
@@ -68,7 +68,7 @@ impl Projection {
 
     /// Like [`Projection::parse`], with the version and the variables of a context.
     pub fn parse_in(projection: &RawDocument, context: &Context) -> Result<Projection> {
-        parse::projection(value::checked(projection)?, context).map(Projection)
+        parse::projection(value::validate_query(projection)?, context).map(Projection)
     }
 
     /// The projected document.
@@ -90,7 +90,7 @@ impl Plain {
         self.write_fields(&mut out, document, &self.rules, Nesting::default())?;
 
         if self.is_inclusion {
-            for name in &self.appended {
+            for name in &self.elem_match_fields {
                 if let Some(field) = raw::find(document, name)?
                     && let Some(Rule::FirstMatch(wanted)) = self.rules.get(name.as_bytes())
                 {
@@ -122,6 +122,7 @@ impl Plain {
                     raw::name(out, field.kind, field.name);
                     self.write_container(out, field, rules, nesting)?;
                 }
+                // An inclusion drops all other fields here. `apply` appends those with `$elemMatch` afterwards.
                 _ if self.is_inclusion => {}
                 Some(Rule::FirstMatch(wanted)) => self.write_first_match(out, field, wanted)?,
                 Some(Rule::Nested(_)) | None => raw::element(out, field),
@@ -150,6 +151,7 @@ impl Plain {
         Ok(writer.end(out)?)
     }
 
+    /// Applies the rules to each element of an array. A scalar has no fields, so an inclusion drops it and an exclusion keeps it.
     fn write_elements(&self, out: &mut Vec<u8>, array: &[u8], rules: &Rules, nesting: Nesting) -> Result<()> {
         let is_scalar = |element: Element<'_>| value::container(element).is_none();
         let kept = raw::elements(array).filter(|element| !(self.is_inclusion && element.is_ok_and(is_scalar)));

@@ -7,7 +7,7 @@ use bson::{Bson, Document, RawBson, RawDocumentBuf};
 use headwater_model::limits;
 
 use crate::QueryError;
-use crate::error::{Result, at_most, invalid, quoted};
+use crate::error::{Result, check_limit, invalid, quoted};
 
 /// Evaluates a call with its arguments; `None` leaves it to the constructors of mongosh.
 pub type Functions<'a> = &'a dyn Fn(&str, &[Bson]) -> Option<std::result::Result<Bson, String>>;
@@ -35,7 +35,7 @@ pub fn parse_value(text: &str) -> Result<RawBson> {
 }
 
 fn parse_value_with(text: &str, functions: Functions<'_>) -> Result<RawBson> {
-    at_most(text.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
+    check_limit(text.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
     let mut reader = Reader { text, at: 0, functions };
     let value = reader.value(0)?;
     if reader.peek().is_some() {
@@ -53,14 +53,14 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn value(&mut self, depth: usize) -> Result<Bson> {
-        at_most(depth, limits::FILTER_MAX_DEPTH, "levels of nesting")?;
+        check_limit(depth, limits::FILTER_MAX_DEPTH, "levels of nesting")?;
         match self.peek() {
             Some('{') => self.document(depth + 1),
             Some('[') => self.values(']', depth + 1).map(Bson::Array),
             Some('"' | '\'') => self.string().map(Bson::String),
             Some('/') => self.regex(),
             Some('0'..='9' | '-' | '+' | '.') => self.number(),
-            Some(first) if is_in_name(first) => self.named(depth + 1),
+            Some(first) if is_in_name(first) => self.constant_or_call(depth + 1),
             _ => Err(self.expected("a value")),
         }
     }
@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a constant or the call of a constructor.
-    fn named(&mut self, depth: usize) -> Result<Bson> {
+    fn constant_or_call(&mut self, depth: usize) -> Result<Bson> {
         let start = self.at;
         let mut name = self.take_while(is_in_name);
         if name == "new" && self.peek().is_some_and(is_in_name) {
@@ -156,6 +156,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Consumes the next character if it is `wanted`, and returns whether it was.
     fn skip(&mut self, wanted: char) -> bool {
         self.peek() == Some(wanted) && self.take().is_some()
     }

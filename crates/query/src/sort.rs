@@ -2,12 +2,16 @@
 //!
 //! MongoDB sorts a document by the first of the keys that an index on the same fields would have for it. An array gives
 //! one key for each element, and fields within the same array take their values from the same element.
+//!
+//! For the sort `{"a.x": 1, "a.y": 1}`, the document `{a: [{x: 2, y: 1}, {x: 1, y: 9}]}` has the keys (2, 1) and (1, 9), and so
+//! sorts by (1, 9). To find that, each field has a [`Cursor`], which follows its path to the end or to the first array. The
+//! cursors at the array then enter each element together, and go on from there. Once none is at an array, their values are a key.
 
 use bson::RawDocument;
 use headwater_model::limits;
 use headwater_oplog::raw::{self, Element, kind};
 
-use crate::error::{QueryError, Result, at_most, invalid, quoted, unsupported};
+use crate::error::{QueryError, Result, check_limit, invalid, quoted, unsupported};
 use crate::path::{self, Reached};
 use crate::{Collation, interrupt, value};
 
@@ -57,7 +61,7 @@ pub(crate) struct UpperBound {
 }
 
 impl SortKey {
-    /// Whether the collation has weighed all of its texts.
+    /// Whether the key is known, and not only bounds for it.
     pub fn is_exact(&self) -> bool {
         self.inexact.is_none()
     }
@@ -66,6 +70,7 @@ impl SortKey {
         self.inexact.as_ref().map_or(&self.low, |bound| &bound.high)
     }
 
+    /// The lesser of two keys. With inexact keys, it has the lesser of the lower bounds and the lesser of the upper bounds.
     fn min(self, other: SortKey) -> SortKey {
         let (mut first, second) = if self.low <= other.low {
             (self, other)
@@ -84,8 +89,8 @@ impl SortKey {
 impl Sort {
     /// Parses a sort. The empty document gives all documents the same key.
     pub fn parse(sort: &RawDocument, collation: &Collation) -> Result<Sort> {
-        let fields = value::members(value::checked(sort)?)?;
-        at_most(fields.len(), limits::SORT_MAX_FIELDS, "fields in the sort")?;
+        let fields = value::members(value::validate_query(sort)?)?;
+        check_limit(fields.len(), limits::SORT_MAX_FIELDS, "fields in the sort")?;
         Ok(Sort {
             fields: fields.into_iter().map(Field::parse).collect::<Result<_>>()?,
             collation: collation.clone(),
@@ -106,30 +111,31 @@ impl Sort {
         match &self.fields[..] {
             // The index on `_id` expects no array, so one that a stage has put there is compared whole.
             [only] if only.path == ["_id"] => self.encode(&cursors),
-            _ => self.first_key(&cursors, &mut 0),
+            _ => self.least_key(&cursors, &mut 0),
         }
     }
 
     /// The least key that the cursors lead to. It enters one array in each recursion; `steps` counts the visited elements.
-    fn first_key(&self, cursors: &[Cursor<'_>], steps: &mut usize) -> Result<SortKey> {
-        let Some(array) = self.only_array(cursors)? else {
+    fn least_key(&self, cursors: &[Cursor<'_>], steps: &mut usize) -> Result<SortKey> {
+        let Some(array) = self.common_array(cursors)? else {
             return self.encode(cursors);
         };
 
         let is_empty = array == raw::EMPTY_DOCUMENT;
-        let as_a_whole = !is_empty && cursors.iter().any(|cursor| cursor.is_open && cursor.is_nested);
+        let sorts_whole_array = !is_empty && cursors.iter().any(|cursor| cursor.is_at_array && cursor.is_nested);
         let positions: Vec<_> = cursors.iter().map(Cursor::by_position).collect::<Result<_>>()?;
-        // If every open cursor selects by position, all elements give the same key. They are still visited, for their errors.
+        // If every path continues with a position, as `a.0` does, all elements give the same key. They are still visited, for
+        // their errors.
         let is_constant = cursors
             .iter()
             .zip(&positions)
-            .all(|(cursor, position)| !cursor.is_open || position.is_some());
+            .all(|(cursor, position)| !cursor.is_at_array || position.is_some());
 
-        let mut first: Option<SortKey> = None;
+        let mut least: Option<SortKey> = None;
         for element in raw::elements(array).chain(is_empty.then_some(Ok(NO_ELEMENT))) {
             interrupt::check()?;
             *steps += 1;
-            at_most(
+            check_limit(
                 *steps,
                 limits::SORT_KEY_MAX_STEPS,
                 "array elements to sort one document by",
@@ -139,23 +145,26 @@ impl Sort {
             let next = cursors
                 .iter()
                 .zip(&positions)
-                .map(|(cursor, position)| cursor.enter(element, *position, as_a_whole));
+                .map(|(cursor, position)| cursor.enter(element, *position, sorts_whole_array));
             let next = next.collect::<Result<Vec<_>>>()?;
-            if first.is_none() || !is_constant {
-                let key = self.first_key(&next, steps)?;
-                first = Some(match first {
+            if least.is_none() || !is_constant {
+                let key = self.least_key(&next, steps)?;
+                least = Some(match least {
                     Some(earlier) => earlier.min(key),
                     None => key,
                 });
             }
         }
-        Ok(first.unwrap_or_default())
+        Ok(least.unwrap_or_default())
     }
 
-    /// The array at which all open cursors stand.
-    fn only_array<'a>(&self, cursors: &[Cursor<'a>]) -> Result<Option<&'a [u8]>> {
-        let open = cursors.iter().zip(&self.fields).filter(|(cursor, _)| cursor.is_open);
-        let mut arrays = open.map(|(cursor, field)| (cursor.at.value.value, field));
+    /// The array that the cursors have yet to enter, if any. Fails if they are at different arrays.
+    fn common_array<'a>(&self, cursors: &[Cursor<'a>]) -> Result<Option<&'a [u8]>> {
+        let at_arrays = cursors
+            .iter()
+            .zip(&self.fields)
+            .filter(|(cursor, _)| cursor.is_at_array);
+        let mut arrays = at_arrays.map(|(cursor, field)| (cursor.at.value.value, field));
         let Some((array, first)) = arrays.next() else {
             return Ok(None);
         };
@@ -168,6 +177,7 @@ impl Sort {
         Ok(Some(array))
     }
 
+    /// Concatenates the keys of the cursors' values. From the first inexact one on, it builds an upper bound too.
     fn encode(&self, cursors: &[Cursor<'_>]) -> Result<SortKey> {
         let mut key = SortKey::default();
         for (cursor, field) in cursors.iter().zip(&self.fields) {
@@ -223,7 +233,7 @@ impl Field {
 struct Cursor<'a> {
     at: Reached<'a>,
     /// Whether it stands at an array that it has yet to enter.
-    is_open: bool,
+    is_at_array: bool,
     /// Whether it came there by a position in another array. Such an array sorts as a whole.
     is_nested: bool,
 }
@@ -233,7 +243,7 @@ impl<'a> Cursor<'a> {
         let at = path::follow(document, path)?.unwrap_or(MISSING);
         Ok(Cursor {
             at,
-            is_open: at.value.kind == kind::ARRAY,
+            is_at_array: at.value.kind == kind::ARRAY,
             is_nested: false,
         })
     }
@@ -255,12 +265,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// The next cursor for one element of the array.
-    fn enter(mut self, element: Element<'a>, by_position: Option<Self>, as_a_whole: bool) -> Result<Self> {
+    fn enter(mut self, element: Element<'a>, by_position: Option<Self>, sorts_whole_array: bool) -> Result<Self> {
         let Some(name) = self.at.rest.first() else {
-            if self.is_open && !as_a_whole {
+            if self.is_at_array && !sorts_whole_array {
                 self.at.value = element;
             }
-            self.is_open = false;
+            self.is_at_array = false;
             return Ok(self);
         };
 

@@ -12,6 +12,7 @@ const OVERHEAD: usize = 128;
 /// The first documents in the order of their keys; those with equal keys in the order in which they were added.
 #[derive(Debug)]
 pub struct Sorted {
+    /// By the key (its lower bound, if it is inexact), and then by the number of the addition.
     documents: BTreeMap<(Vec<u8>, u64), Entry>,
     /// The least key of the documents beyond the limit.
     first_removed: Option<Vec<u8>>,

@@ -6,10 +6,11 @@ use headwater_oplog::key::{Decimal, class};
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::validate;
 
-use crate::error::{Result, at_most, invalid, quoted};
+use crate::error::{Result, check_limit, invalid, quoted};
 use crate::path::DBREF_FIELDS;
 use crate::{QueryError, interrupt};
 
+/// The BSON types by their names in `$type`.
 pub const TYPES: [(&str, u8); 21] = [
     ("double", kind::DOUBLE),
     ("string", kind::STRING),
@@ -34,37 +35,40 @@ pub const TYPES: [(&str, u8); 21] = [
     ("maxKey", kind::MAX_KEY),
 ];
 
-/// The error for a wrong argument.
-pub fn needs(operator: Element<'_>, what: &str) -> QueryError {
+/// The error for a wrong argument: "`operator` needs `what`".
+pub fn argument_error(operator: Element<'_>, what: &str) -> QueryError {
     invalid(format!("{} needs {what}", quoted(operator.name)))
 }
 
+/// The items of an argument that must be an array.
 pub fn list(operator: Element<'_>) -> Result<Vec<Element<'_>>> {
-    members(operator.array().ok_or_else(|| needs(operator, "an array"))?)
+    members(operator.array().ok_or_else(|| argument_error(operator, "an array"))?)
 }
 
 /// The bytes of a filter, projection, sort or collation, if they are valid BSON within the limits.
-pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
+pub fn validate_query(specification: &RawDocument) -> Result<&[u8]> {
     let bytes = specification.as_bytes();
-    at_most(bytes.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
-    well_formed(bytes)
+    check_limit(bytes.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
+    validate_structure(bytes)
 }
 
-/// Like [`checked`], without the limit on the size.
-pub fn well_formed(bytes: &[u8]) -> Result<&[u8]> {
+/// Like [`validate_query`], without the limit on the size.
+pub fn validate_structure(bytes: &[u8]) -> Result<&[u8]> {
     validate::document(bytes)?;
     check_depth(bytes, 1)?;
     Ok(bytes)
 }
 
 /// Bytes as a document, of which only the length is checked.
-pub fn framed(document: &[u8]) -> Result<&RawDocument> {
+pub fn as_raw_document(document: &[u8]) -> Result<&RawDocument> {
     RawDocument::from_bytes(document).map_err(|error| invalid(error.to_string()))
 }
 
 /// The bytes of an argument that must be a document.
-pub fn document_of(argument: Element<'_>) -> Result<&[u8]> {
-    argument.document().ok_or_else(|| needs(argument, "a document"))
+pub fn document_argument(argument: Element<'_>) -> Result<&[u8]> {
+    argument
+        .document()
+        .ok_or_else(|| argument_error(argument, "a document"))
 }
 
 /// Whether a value is a document that begins with an operator.
@@ -74,7 +78,7 @@ pub fn is_operator(value: Element<'_>) -> bool {
 }
 
 fn check_depth(document: &[u8], depth: usize) -> Result<()> {
-    at_most(depth, limits::FILTER_MAX_DEPTH, "levels of nesting")?;
+    check_limit(depth, limits::FILTER_MAX_DEPTH, "levels of nesting")?;
     for element in raw::elements(document) {
         if let Some(inner) = container(element?) {
             check_depth(inner, depth + 1)?;
@@ -90,22 +94,29 @@ pub fn members(document: &[u8]) -> Result<Vec<Element<'_>>> {
 
 /// The number of elements of an array.
 pub fn length(array: &[u8]) -> Result<usize> {
-    raw::elements(array).map(|element| Ok(element.map(|_| 1)?)).sum()
+    let mut count = 0;
+    for element in raw::elements(array) {
+        element?;
+        count += 1;
+    }
+    Ok(count)
 }
 
 /// Whether `test` holds for any item. It stops at the first one, or at an error. An item that is not supported is an error
 /// only if no other decides.
 pub fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Result<bool>) -> Result<bool> {
-    let mut otherwise = Ok(false);
+    let mut first_unsupported = None;
     for item in items {
         interrupt::check()?;
         match test(item) {
             Ok(false) => {}
-            Err(error @ QueryError::Unsupported { .. }) => otherwise = otherwise.and(Err(error)),
+            Err(error @ QueryError::Unsupported { .. }) => {
+                first_unsupported.get_or_insert(error);
+            }
             decided => return decided,
         }
     }
-    otherwise
+    first_unsupported.map_or(Ok(false), Err)
 }
 
 /// Whether `test` holds for all items.
@@ -173,6 +184,7 @@ pub fn truncated(value: Element<'_>) -> Option<i64> {
 /// The integer part of a number, and whether it equals the number.
 fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
     if let Some(number) = double(value) {
+        // The range is -2^63..2^63. Its end is written with `i64::MIN`, since a double cannot hold `i64::MAX` exactly.
         let fits = (i64::MIN as f64..-(i64::MIN as f64)).contains(&number);
         return fits.then(|| (number as i64, number.fract() == 0.0));
     }

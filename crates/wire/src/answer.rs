@@ -25,7 +25,7 @@ impl Answer {
         }
     }
 
-    /// The next line; `None` once, when the answer is complete.
+    /// The next line, or `None` when the answer is complete. It must not be called again after that.
     pub async fn next(&mut self) -> Result<Option<PastLine>, RequestError> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
@@ -49,7 +49,7 @@ impl Answer {
         }
     }
 
-    /// Appends at most as many bytes as `wanted` chooses from those that have arrived.
+    /// Moves bytes to `out`, after waiting for a chunk if none are unread. `wanted` sees the unread bytes, and says how many at most.
     async fn read(&mut self, out: &mut Vec<u8>, wanted: impl FnOnce(&[u8]) -> usize) -> Result<(), RequestError> {
         if out.len() > limits::PAST_MEMORY_MAX_BYTES {
             return Err(RequestError::internal("a part of the daemon's answer is too large"));

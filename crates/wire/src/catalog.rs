@@ -37,6 +37,7 @@ pub(crate) struct Entry {
 }
 
 pub(crate) enum Kind {
+    /// With its UUID.
     Collection(bson::Binary),
     View,
     /// With the name of the collection of its buckets.
@@ -77,7 +78,7 @@ impl Catalog {
             if let Some(name) = definition.get_str("_id").ok().and_then(Namespace::parse) {
                 let view = Entry {
                     kind: Kind::View,
-                    options: without(definition, &["_id"])?,
+                    options: without_fields(definition, &["_id"])?,
                     indexes: Vec::new(),
                     count: 0,
                     size: 0,
@@ -103,8 +104,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds the time series if the collection holds its buckets. It lacks its view in the middle of a create or drop, and
-    /// mongodump would leave such buckets out.
+    /// If a collection holds the buckets of a time series, adds that series. It is derived from the buckets because its view is
+    /// absent in the middle of a create or drop, and mongodump skips buckets whose series is not listed.
     fn add_series(&mut self, name: &Namespace, buckets: &Entry) -> Result<()> {
         let series = buckets.options.get_document("timeseries").ok();
         let Some((coll, series)) = name.coll.strip_prefix("system.buckets.").zip(series) else {
@@ -113,7 +114,7 @@ impl Catalog {
 
         let entry = Entry {
             kind: Kind::Series(name.clone()),
-            options: without(&buckets.options, &["validator", "clusteredIndex"])?,
+            options: without_fields(&buckets.options, &["validator", "clusteredIndex"])?,
             indexes: buckets
                 .indexes
                 .iter()
@@ -133,8 +134,8 @@ impl Catalog {
             .take_while(move |(name, _)| name.db == db)
     }
 
-    /// An entry that has indexes and a size.
-    pub(crate) fn stored(&self, name: &Namespace) -> Result<&Entry> {
+    /// The entry of a collection or time series. A view or an unknown name gives the error of a server.
+    pub(crate) fn require_collection(&self, name: &Namespace) -> Result<&Entry> {
         match self.entries.get(name) {
             None => Err(Code::NamespaceNotFound.because(format!("ns does not exist: {name}"))),
             Some(Entry { kind: Kind::View, .. }) => {
@@ -155,9 +156,9 @@ impl Catalog {
 
     /// What `collStats` says. A backup has only the definitions of indexes, so they take no space.
     pub(crate) fn statistics(&self, name: &Namespace, scale: i64) -> Result<RawDocumentBuf> {
-        let entry = self.stored(name)?;
+        let entry = self.require_collection(name)?;
         if let Kind::Series(buckets) = &entry.kind {
-            return without(&self.statistics(buckets, scale)?, &["count", "avgObjSize"]);
+            return without_fields(&self.statistics(buckets, scale)?, &["count", "avgObjSize"]);
         }
 
         let names = entry.indexes.iter().filter_map(|index| index.get_str("name").ok());
@@ -185,7 +186,7 @@ impl Entry {
     }
 
     /// What `listCollections` says.
-    pub fn listed(&self, name: &str) -> RawDocumentBuf {
+    pub fn describe(&self, name: &str) -> RawDocumentBuf {
         // Only views are marked read-only, as at the source, since clients may take a read-only collection for a view.
         let mut info = rawdoc! { "readOnly": matches!(self.kind, Kind::View) };
         let kind = match &self.kind {
@@ -197,14 +198,14 @@ impl Entry {
             Kind::Series(_) => "timeseries",
         };
 
-        let mut listed = rawdoc! { "name": name, "type": kind, "options": self.options.clone(), "info": info };
-        let is_of_id = |index: &&RawDocumentBuf| {
+        let mut description = rawdoc! { "name": name, "type": kind, "options": self.options.clone(), "info": info };
+        let is_id_index = |index: &&RawDocumentBuf| {
             index.get_str("name").is_ok_and(|name| name == "_id_") && index.get_bool("clustered").is_err()
         };
-        if let Some(index) = self.indexes.iter().find(is_of_id) {
-            listed.append(cstr!("idIndex"), index.clone());
+        if let Some(index) = self.indexes.iter().find(is_id_index) {
+            description.append(cstr!("idIndex"), index.clone());
         }
-        listed
+        description
     }
 }
 
@@ -213,7 +214,7 @@ pub(crate) fn narrowest(number: i64) -> bson::RawBson {
     i32::try_from(number).map_or(number.into(), Into::into)
 }
 
-fn without(document: &RawDocument, names: &[&str]) -> Result<RawDocumentBuf> {
+fn without_fields(document: &RawDocument, names: &[&str]) -> Result<RawDocumentBuf> {
     let is_kept = |field: &raw::Element<'_>| !names.iter().any(|name| name.as_bytes() == field.name);
     Ok(RawDocumentBuf::from_bytes(raw::filtered(
         document.as_bytes(),
@@ -221,7 +222,8 @@ fn without(document: &RawDocument, names: &[&str]) -> Result<RawDocumentBuf> {
     )?)?)
 }
 
-/// An index of buckets in the terms of the measurements; `None` if it has no such form.
+/// Translates an index of the buckets into the index that the user created on the time series: `control.min.t` becomes `t`, and
+/// `meta.a` becomes `<metaField>.a`. Returns `None` if the index has no such form.
 fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocumentBuf> {
     if let Ok(original) = index.get_document("originalSpec") {
         return Some(original.to_owned());
@@ -241,7 +243,7 @@ fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocument
     }
 
     index.remove("key");
-    // A server lists these two first, also for the automatic index, which its oplog has in another order.
+    // A server lists `v` and `key` first, although the oplog has the fields of the automatic index in another order.
     let mut listed = bson::doc! { "v": index.get("v")?, "key": key };
     listed.extend(index);
     listed.try_into().ok()

@@ -12,14 +12,14 @@ use headwater_oplog::raw;
 
 use self::arguments::Command;
 pub use self::handshake::Peer;
-use crate::cursors::within;
+use crate::cursors::with_time_limit;
 use crate::error::{Code, Error, Result, unsupported};
 use crate::message::Request;
 use crate::server::Server;
 
 /// The names of the commands that write begin with one of these.
 #[rustfmt::skip]
-const WRITES: [&str; 22] = [
+const WRITE_PREFIXES: [&str; 22] = [
     "insert", "update", "delete", "findAndModify", "findandmodify", "bulkWrite", "create", "drop", "rename", "collMod",
     "convertToCapped", "clone", "compact", "reIndex", "applyOps", "grant", "revoke", "set", "shardCollection",
     "enableSharding", "fsync", "shutdown",
@@ -41,14 +41,14 @@ pub async fn answer(server: &Server, peer: &mut Peer, request: &Request<'_>) -> 
         }
         _ => {
             let _busy = server.busy();
-            within(command.time_limit()?, authorized(&command)).await?
+            with_time_limit(command.time_limit()?, answer_after_login(&command)).await?
         }
     };
     reply.append(cstr!("ok"), 1.0);
     Ok(reply)
 }
 
-async fn authorized(command: &Command<'_>) -> Result<RawDocumentBuf> {
+async fn answer_after_login(command: &Command<'_>) -> Result<RawDocumentBuf> {
     if command.is_encrypted_query() {
         return Err(unsupported(
             "a query on a field with Queryable Encryption",
@@ -82,14 +82,14 @@ async fn authorized(command: &Command<'_>) -> Result<RawDocumentBuf> {
         }
         // Nothing changes here, so every read is isolated already.
         "refreshSessions" | "commitTransaction" | "abortTransaction" => Ok(rawdoc! {}),
-        name if WRITES.iter().any(|write| name.starts_with(write)) => Err(read_only(command, name)),
+        name if WRITE_PREFIXES.iter().any(|write| name.starts_with(write)) => Err(read_only_error(command, name)),
         _ => status::answer(command),
     }
 }
 
-/// The error of a server for a user that may only read. Drivers replace the message of IllegalOperation, and search for
-/// another server after NotWritablePrimary.
-fn read_only(command: &Command<'_>, write: &str) -> Error {
+/// Rejects a write as a server does for a user who may only read. Other codes fit worse: drivers replace the message of
+/// IllegalOperation, and search for another server after NotWritablePrimary.
+fn read_only_error(command: &Command<'_>, write: &str) -> Error {
     let database = command.database;
     let title = &command.server.title;
     Code::Unauthorized.because(format!(

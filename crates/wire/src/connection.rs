@@ -22,12 +22,16 @@ pub async fn serve(server: &Server, stream: TcpStream, address: SocketAddr) -> i
     stream.set_nodelay(true)?;
     let peer = Peer::new(server, address);
     match &server.tls {
-        Some(tls) => converse(server, timeout(DEADLINE, tls.accept(stream)).await??, peer).await,
-        None => converse(server, stream, peer).await,
+        Some(tls) => serve_requests(server, timeout(DEADLINE, tls.accept(stream)).await??, peer).await,
+        None => serve_requests(server, stream, peer).await,
     }
 }
 
-async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, mut peer: Peer) -> io::Result<()> {
+async fn serve_requests(
+    server: &Server,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut peer: Peer,
+) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let memory = &server.remote.memory;
     loop {
@@ -49,11 +53,12 @@ async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, 
             Err(error) => return send(&mut stream, header.reply(&error.reply())).await,
         };
 
-        // A client that closes its connection cancels its command. One that sends more data only disables that branch.
+        // A client that closes its connection cancels its command. If it sends more data instead, the command goes on.
+        let has_closed = async { !stream.fill_buf().await.is_ok_and(|unread| !unread.is_empty()) };
         let reply = tokio::select! {
             biased;
             reply = commands::answer(server, &mut peer, &request) => reply,
-            true = async { !stream.fill_buf().await.is_ok_and(|unread| !unread.is_empty()) } => return Ok(()),
+            true = has_closed => return Ok(()),
         };
         if request.wants_reply {
             let message = header.reply(&reply.unwrap_or_else(Error::reply));

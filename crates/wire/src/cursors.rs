@@ -31,8 +31,8 @@ pub struct Cursor {
     pub expires: bool,
 }
 
-/// The idle cursors, each with the time of its last use. One that is being read is not here, so it ends with a command that
-/// fails or is abandoned, and no later `getMore` can miss documents.
+/// The idle cursors by their ids, each with the time of its last use. A command takes its cursor out while it reads. If the
+/// command fails or is cancelled, the cursor is dropped, so a later `getMore` fails instead of skipping the lost batch.
 #[derive(Default)]
 pub struct Cursors(Mutex<BTreeMap<i64, (Cursor, Instant)>>);
 
@@ -52,9 +52,9 @@ impl Cursors {
         let inner = Writer::begin(&mut out);
         raw::name(&mut out, kind::ARRAY, field.as_bytes());
 
-        within(
+        with_time_limit(
             cursor.time_left,
-            fill(&mut out, Pin::new(&mut cursor.documents), count, memory),
+            write_batch(&mut out, Pin::new(&mut cursor.documents), count, memory),
         )
         .await?;
         cursor.time_left = cursor.time_left.saturating_sub(began.elapsed());
@@ -105,7 +105,7 @@ impl Cursors {
 }
 
 /// Writes the array of a batch.
-async fn fill(
+async fn write_batch(
     out: &mut Vec<u8>,
     mut documents: Pin<&mut Peekable<Documents>>,
     count: u64,
@@ -142,7 +142,7 @@ pub fn check_size(result: &[u8]) -> Result<()> {
 }
 
 /// Does work within the time that `maxTimeMS` allows.
-pub async fn within<T>(allowed: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn with_time_limit<T>(allowed: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     timeout(allowed, work)
         .await
         .map_err(|_| Code::MaxTimeMSExpired.because("operation exceeded time limit"))?

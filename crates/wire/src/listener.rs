@@ -41,7 +41,7 @@ pub struct Settings {
 
 /// Serves clients, and returns after the idle timeout.
 pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
-    let (running, mut observed) = watch::channel(0);
+    let (running, mut running_commands) = watch::channel(0);
     let time = bson::DateTime::from_millis(i64::from(settings.catalog.at.t) * 1000);
     let server = Arc::new(Server {
         title: format!(
@@ -57,16 +57,18 @@ pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
         running,
     });
 
-    let silence = async {
+    let until_idle = async {
         loop {
-            let is_unchanged = timeout(settings.idle_timeout, observed.changed()).await.is_err();
-            if is_unchanged && *observed.borrow() == 0 {
+            let is_unchanged = timeout(settings.idle_timeout, running_commands.changed())
+                .await
+                .is_err();
+            if is_unchanged && *running_commands.borrow() == 0 {
                 break;
             }
         }
     };
     tokio::select! {
-        () = silence => {}
+        () = until_idle => {}
         () = accept(&server, listener) => {}
     }
 }

@@ -23,14 +23,14 @@ pub(crate) struct Challenge {
     /// The server's first message.
     pub text: String,
     client_first: String,
-    /// The client's final message without its signature.
+    /// The client's final message without its proof.
     client_final: String,
     is_user_known: bool,
 }
 
 impl Account {
     /// `None` if the password is empty or has a character that SASLprep forbids. The salt must be random; the C driver
-    /// requires its length.
+    /// accepts only one of 28 bytes.
     pub fn new(user: &str, password: &str, salt: [u8; 28]) -> Option<Account> {
         let password = stringprep::saslprep(password)
             .ok()
@@ -54,9 +54,11 @@ impl Account {
 
     /// Answers the client's first message. An unknown user gets a challenge too, so that names cannot be probed.
     pub(crate) fn challenge(&self, message: &str, random: [u8; 24]) -> Option<Challenge> {
-        let (binding @ ("n,," | "y,,"), client_first) = message.split_at_checked(3)? else {
+        // The message begins with a header. These two say that the login uses no channel binding.
+        let (binding, client_first) = message.split_at_checked(3)?;
+        if !matches!(binding, "n,," | "y,,") {
             return None;
-        };
+        }
 
         let mut parts = client_first.split(',');
         let user = parts

@@ -30,7 +30,7 @@ impl MemoryTracker {
 
     /// The same bytes, counted as long as any part of them is in use.
     pub fn track(&self, bytes: Bytes) -> Result<Bytes> {
-        Ok(Bytes::from_owner(Held {
+        Ok(Bytes::from_owner(TrackedBytes {
             _reservation: self.reserve(bytes.len())?,
             bytes,
         }))
@@ -49,10 +49,10 @@ impl Reservation {
 
         if self.bytes > limits::PAST_MEMORY_MAX_BYTES {
             let advice = "add a limit, or filter and project before it";
-            return Err(exceeded("a stage needs", limits::PAST_MEMORY_MAX_BYTES, advice));
+            return Err(limit_error("a stage needs", limits::PAST_MEMORY_MAX_BYTES, advice));
         }
         if total > limits::OPEN_MEMORY_MAX_BYTES {
-            return Err(exceeded(
+            return Err(limit_error(
                 "all queries need",
                 limits::OPEN_MEMORY_MAX_BYTES,
                 "close other cursors",
@@ -62,7 +62,7 @@ impl Reservation {
     }
 }
 
-fn exceeded(holder: &str, limit: usize, advice: &str) -> Error {
+fn limit_error(holder: &str, limit: usize, advice: &str) -> Error {
     let limit = readable::bytes(limit as u64);
     Code::ExceededMemoryLimit.because(format!("{holder} more than {limit} of memory: {advice}"))
 }
@@ -73,12 +73,12 @@ impl Drop for Reservation {
     }
 }
 
-struct Held {
+struct TrackedBytes {
     bytes: Bytes,
     _reservation: Reservation,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for TrackedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

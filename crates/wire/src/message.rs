@@ -32,13 +32,13 @@ fn malformed(problem: &str) -> Error {
     Code::ProtocolError.because(format!("the message {problem}"))
 }
 
-fn number(bytes: &[u8]) -> Result<u32> {
+fn read_u32(bytes: &[u8]) -> Result<u32> {
     Ok(u32::from_le_bytes(
         *bytes.first_chunk().ok_or_else(|| malformed("is truncated"))?,
     ))
 }
 
-fn after(bytes: &[u8], skipped: usize) -> Result<&[u8]> {
+fn skip_bytes(bytes: &[u8], skipped: usize) -> Result<&[u8]> {
     bytes.get(skipped..).ok_or_else(|| malformed("is truncated"))
 }
 
@@ -75,10 +75,10 @@ impl Header {
     }
 
     pub fn request<'a>(&self, body: &'a [u8]) -> Result<Request<'a>> {
-        let flags = number(body)?;
-        let mut sections = after(body, 4)?;
+        let flags = read_u32(body)?;
+        let mut sections = skip_bytes(body, 4)?;
         if self.op_code() == OP_QUERY {
-            return legacy(sections);
+            return parse_op_query(sections);
         }
 
         if flags & REQUIRED_FLAGS & !(CHECKSUM_PRESENT | MORE_TO_COME) != 0 {
@@ -89,21 +89,21 @@ impl Header {
             let mut digest = Digest::new(CRC_32C);
             digest.update(&self.0);
             digest.update(covered);
-            if (digest.finalize() as u32) != number(checksum)? {
+            if (digest.finalize() as u32) != read_u32(checksum)? {
                 return Err(malformed("has a wrong checksum"));
             }
-            sections = after(covered, 4)?;
+            sections = skip_bytes(covered, 4)?;
         }
 
         let mut command = None;
         while let Some((kind, section)) = sections.split_first() {
             match kind {
                 0 if command.is_none() => command = Some(document(section)?),
-                // Only writes have sequences of documents.
+                // A section of kind 1 is a sequence of documents. It is skipped, since only writes have one.
                 1 => {}
                 _ => return Err(malformed("has an unexpected section")),
             }
-            sections = after(section, number(section)? as usize)?;
+            sections = skip_bytes(section, read_u32(section)? as usize)?;
         }
 
         let command = command.ok_or_else(|| malformed("has no command"))?;
@@ -129,7 +129,7 @@ impl Header {
     }
 }
 
-fn legacy(body: &[u8]) -> Result<Request<'_>> {
+fn parse_op_query(body: &[u8]) -> Result<Request<'_>> {
     let name = CStr::from_bytes_until_nul(body)
         .ok()
         .and_then(|name| name.to_str().ok())
@@ -139,7 +139,7 @@ fn legacy(body: &[u8]) -> Result<Request<'_>> {
         .ok_or_else(|| malformed("is an OP_QUERY for no command"))?;
 
     // A zero byte and the numbers to skip and to return follow the name.
-    let command = document(after(body, name.len() + 9)?)?;
+    let command = document(skip_bytes(body, name.len() + 9)?)?;
     Ok(Request {
         database,
         command: command.get_document("$query").unwrap_or(command),

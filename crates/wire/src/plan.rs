@@ -32,6 +32,7 @@ pub enum Source {
 /// The daemon's part. The default reads everything.
 #[derive(Default)]
 pub struct Scan {
+    /// The filter with its context, from [`Context::selection`].
     pub selection: RawDocumentBuf,
     /// Whether the filter limits the range of `_id` that is read.
     pub is_by_id: bool,
@@ -63,7 +64,7 @@ pub fn plan(
     while let Some(entry) = catalog.entries.get(&collection) {
         match &entry.kind {
             Kind::Collection(_) => {
-                let source = delegate(&mut stages, entry.is_capped(), context, collation);
+                let source = push_down(&mut stages, entry.is_capped(), context, collation);
                 return Ok(Plan {
                     collection,
                     source,
@@ -101,8 +102,9 @@ pub fn plan(
     })
 }
 
-/// Removes the first stages as far as the daemon does them.
-fn delegate(stages: &mut Vec<Stage>, is_capped: bool, context: &Context, collation: &RawDocumentBuf) -> Source {
+/// Removes the leading stages that the daemon can do, and returns them as a source: a filter, a sort by `_id`, and a count.
+/// The daemon scans in the order of `_id`, except in a capped collection.
+fn push_down(stages: &mut Vec<Stage>, is_capped: bool, context: &Context, collation: &RawDocumentBuf) -> Source {
     let mut scan = Scan::default();
     stages.retain(|stage| !matches!(stage, Stage::Match(filter, _) if filter.is_empty()));
     if let Some(Stage::Match(filter, written)) = stages.first()
@@ -119,9 +121,10 @@ fn delegate(stages: &mut Vec<Stage>, is_capped: bool, context: &Context, collati
     if matches!(stages.first(), Some(Stage::Sort(sort)) if sort.is_by_id() && !is_capped) {
         stages.remove(0);
     }
-    scan.limit = Stage::needed(stages);
+    scan.limit = Stage::input_limit(stages);
 
-    let only_counts = matches!(stages.first(), Some(Stage::Collect(collector)) if collector.of_count(1).is_some());
+    let only_counts =
+        matches!(stages.first(), Some(Stage::Collect(collector)) if collector.result_for_count(1).is_some());
     if only_counts && let Stage::Collect(collector) = stages.remove(0) {
         return Source::Count(scan, Box::new(collector));
     }

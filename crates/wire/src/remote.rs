@@ -27,12 +27,13 @@ use crate::memory::MemoryTracker;
 
 /// Batches that wait for the reader, so that daemon and client work at the same time.
 const BATCHES_AHEAD: usize = 2;
-/// A request waits for its reader twice as long as its first batch took, since a new one may cost as much. It waits at
-/// least for a client to decode a reply, and at most half the time after which a silent connection counts as broken.
-const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(60)];
-/// The first pause after a daemon was busy or away. It grows by this much each time…
+/// The least time that a request waits for its reader, in which a client can decode a reply.
+const READER_WAIT_MIN: Duration = Duration::from_millis(500);
+/// The longest such wait: half the time after which a silent connection counts as broken.
+const READER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The first pause after a daemon was busy or unreachable. Each further pause is longer by this much.
 const RETRY_STEP: Duration = Duration::from_millis(100);
-/// …so that these retries take a minute, which is enough for a restart.
+/// These retries take a minute together, which is enough for a daemon to restart.
 const RETRIES: u32 = 35;
 
 /// The daemons that have the backup.
@@ -57,7 +58,7 @@ pub struct Remote {
 }
 
 /// How a request of a scan ended.
-enum Turn {
+enum RequestEnd {
     Complete,
     /// The reader has yet to take this batch.
     Paused(Result<Vec<Bytes>>),
@@ -66,6 +67,7 @@ enum Turn {
 impl Remote {
     pub fn new(host: Host, daemon: Box<dyn Daemon>, opened: DefinitionsRequest, catalog: Catalog) -> Remote {
         Remote {
+            // Any time but a snapshot is pinned to the position that it resolved to, so that all reads see the same data.
             at: match opened.at {
                 At::Snapshot(_) => opened.at,
                 _ => At::Position(catalog.at),
@@ -92,7 +94,7 @@ impl Remote {
             let (_permit, chunks) = self.ask("definitions", &request).await?;
             Catalog::read(chunks).await
         };
-        self.with_sizes.get_or_try_init(|| retried(read)).await
+        self.with_sizes.get_or_try_init(|| with_retries(read)).await
     }
 
     pub fn request(&self, name: &Namespace, selection: &[u8], limit: Option<u64>) -> ScanRequest {
@@ -109,7 +111,7 @@ impl Remote {
 
     pub async fn count(&self, mut request: ScanRequest) -> Result<u64> {
         request.count = true;
-        retried(|| async {
+        with_retries(|| async {
             let (_permit, chunks) = self.ask("scan", &request).await?;
             let mut answer = Answer::new(chunks);
             let mut count = None;
@@ -144,33 +146,34 @@ impl Remote {
             .boxed()
     }
 
+    /// Sends the batches of a scan to `reader`, with as many requests as that takes. Progress resets the count of failures.
     async fn feed(&self, mut request: ScanRequest, reader: &mpsc::Sender<Result<Vec<Bytes>>>) -> Result<()> {
         let mut failures = 0;
         loop {
             let before = request.resume_after.clone();
-            let turn = self.turn(&mut request, reader).await;
+            let end = self.scan_once(&mut request, reader).await;
             if request.resume_after != before {
                 failures = 0;
             }
 
-            match turn {
-                Ok(Turn::Complete) => return Ok(()),
-                Ok(Turn::Paused(batch)) => _ = reader.send(batch).await,
+            match end {
+                Ok(RequestEnd::Complete) => return Ok(()),
+                Ok(RequestEnd::Paused(batch)) => _ = reader.send(batch).await,
                 Err(error) => back_off(error, &mut failures).await?,
             }
         }
     }
 
     /// Sends one request, and moves its resume token past each batch.
-    async fn turn(
+    async fn scan_once(
         &self,
         request: &mut ScanRequest,
         reader: &mpsc::Sender<Result<Vec<Bytes>>>,
-    ) -> std::result::Result<Turn, RequestError> {
+    ) -> std::result::Result<RequestEnd, RequestError> {
         let (_permit, chunks) = self.ask("scan", request).await?;
         let mut answer = Answer::new(chunks);
         let began = Instant::now();
-        let mut pause = None;
+        let mut max_wait = None;
         while let Some(line) = answer.next().await? {
             let PastLine::Batch(batch) = line else { continue };
             let documents = self.memory.track(batch.documents).and_then(split);
@@ -178,13 +181,15 @@ impl Remote {
             request.resume_after = batch.resume_token;
             request.limit = request.limit.map(|limit| limit.saturating_sub(count));
 
-            let pause = pause.get_or_insert_with(|| (began.elapsed() * 2).clamp(PAUSE[0], PAUSE[1]));
-            match timeout(*pause, reader.reserve()).await {
+            // A new request may take as long to start as this one did, so waiting twice that time for the reader is worthwhile.
+            let max_wait =
+                max_wait.get_or_insert_with(|| (began.elapsed() * 2).clamp(READER_WAIT_MIN, READER_WAIT_MAX));
+            match timeout(*max_wait, reader.reserve()).await {
                 Ok(Ok(permit)) => permit.send(documents),
-                _ => return Ok(Turn::Paused(documents)),
+                _ => return Ok(RequestEnd::Paused(documents)),
             }
         }
-        Ok(Turn::Complete)
+        Ok(RequestEnd::Complete)
     }
 
     async fn ask(
@@ -198,7 +203,9 @@ impl Remote {
     }
 }
 
-async fn retried<T, F: Future<Output = std::result::Result<T, RequestError>>>(attempt: impl Fn() -> F) -> Result<T> {
+async fn with_retries<T, F: Future<Output = std::result::Result<T, RequestError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T> {
     let mut failures = 0;
     loop {
         match attempt().await {

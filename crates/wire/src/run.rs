@@ -18,27 +18,27 @@ use crate::memory::Reservation;
 use crate::plan::{Plan, Source, check_depth, plan};
 use crate::remote::{Documents, Remote};
 
-/// `$lookup` reads the other collection once for this many documents, whose ObjectIds still fit into one request…
-const JOINED_DOCUMENTS: usize = 10_000;
-/// …or for this many bytes of them.
-const JOINED_BYTES: usize = 8 * limits::MIB;
+/// `$lookup` reads the other collection once for each group of input documents. This many ObjectIds fit into one request.
+const LOOKUP_GROUP_DOCUMENTS: usize = 10_000;
+/// A group also ends when its documents have this many bytes.
+const LOOKUP_GROUP_BYTES: usize = 8 * limits::MIB;
 
-/// The surroundings of a pipeline.
+/// Plans and runs the pipelines of one command.
 #[derive(Clone)]
-pub struct Run {
+pub struct Executor {
     pub remote: Arc<Remote>,
     pub database: String,
     pub context: Context,
     /// The document from which the collation of the context was parsed.
     pub collation: RawDocumentBuf,
-    /// The stages of the pipelines around this one.
+    /// The number of stages in the enclosing pipelines, which limits nesting.
     pub depth: usize,
 }
 
-/// The candidates of a `$lookup`.
+/// The documents of the other collection that a group of a `$lookup` may match, and their memory.
 type Candidates = Arc<(Foreign, Reservation)>;
 
-impl Run {
+impl Executor {
     pub fn plan(&self, collection: &str, stages: Vec<Stage>) -> Result<Plan> {
         plan(
             &self.remote.catalog,
@@ -55,35 +55,37 @@ impl Run {
     }
 
     pub fn start(&self, plan: Plan) -> Result<Documents> {
-        self.through(
-            deferred(source(self.remote.clone(), plan.collection, plan.source)),
+        self.apply_stages(
+            lazy_stream(open_source(self.remote.clone(), plan.collection, plan.source)),
             plan.stages,
         )
     }
 
-    /// The results of a pipeline on other documents.
-    pub fn through(&self, mut documents: Documents, mut stages: Vec<Stage>) -> Result<Documents> {
-        let inner = Run {
+    /// Passes a stream of documents through the stages.
+    pub fn apply_stages(&self, mut documents: Documents, mut stages: Vec<Stage>) -> Result<Documents> {
+        let inner = Executor {
             depth: self.depth + stages.len(),
             ..self.clone()
         };
         check_depth(inner.depth)?;
         while !stages.is_empty() {
             let stage = stages.remove(0);
-            documents = inner.clone().stage(documents, stage, Stage::needed(&stages))?;
+            documents = inner
+                .clone()
+                .apply_stage(documents, stage, Stage::input_limit(&stages))?;
         }
         Ok(documents)
     }
 
     /// `needed` is the most results that the later stages take.
-    fn stage(self, input: Documents, stage: Stage, needed: Option<u64>) -> Result<Documents> {
+    fn apply_stage(self, input: Documents, stage: Stage, needed: Option<u64>) -> Result<Documents> {
         Ok(match stage {
             Stage::Match(filter, _) => filter_map(input, move |document| {
                 Ok(filter.matches(&document)?.then_some(document))
             }),
             Stage::Transform(transform) => filter_map(input, move |document| Ok(Some(transform.apply(document)?))),
             Stage::Unwind(unwind) => input
-                .map(move |document| Result::Ok(produced(unwind.apply(document?)?)))
+                .map(move |document| Result::Ok(from_iterator(unwind.apply(document?)?)))
                 .try_flatten()
                 .boxed(),
             Stage::Skip(count) => {
@@ -99,9 +101,9 @@ impl Run {
             Stage::Limit(count) => input.take(count as usize).boxed(),
             Stage::Sort(sort) => {
                 let collector = Collector::sorting(sort, needed, &self.context);
-                deferred(self.collect(input, collector))
+                lazy_stream(self.collect(input, collector))
             }
-            Stage::Collect(collector) => deferred(self.collect(input, collector)),
+            Stage::Collect(collector) => lazy_stream(self.collect(input, collector)),
             Stage::Lookup(lookup) => {
                 self.lookup(input.take(needed.unwrap_or(u64::MAX) as usize).fuse().boxed(), lookup)
             }
@@ -119,7 +121,7 @@ impl Run {
             reservation.grow_to(collector.push(document)?)?;
             consume_budget().await;
         }
-        Ok(holding(produced(collector.finish()), reservation))
+        Ok(with_reservation(from_iterator(collector.finish()), reservation))
     }
 
     /// Reads documents into memory, until there are `count` of them or they have `bytes`.
@@ -139,15 +141,17 @@ impl Run {
         Ok((documents, reservation))
     }
 
-    async fn all(&self, mut input: Documents) -> Result<(Vec<Bytes>, Reservation)> {
+    async fn gather_all(&self, mut input: Documents) -> Result<(Vec<Bytes>, Reservation)> {
         self.gather(&mut input, usize::MAX, usize::MAX).await
     }
 
     async fn facets(self, input: Documents, facets: Vec<(String, Vec<Stage>)>) -> Result<Bytes> {
-        let (documents, _reservation) = self.all(input).await?;
+        let (documents, _reservation) = self.gather_all(input).await?;
         let mut result = Bytes::from_static(&raw::EMPTY_DOCUMENT);
         for (name, stages) in facets {
-            let (found, _) = self.all(self.through(from_memory(documents.clone()), stages)?).await?;
+            let (found, _) = self
+                .gather_all(self.apply_stages(from_memory(documents.clone()), stages)?)
+                .await?;
             result = with_array(result, &name, found)?;
         }
         Ok(result)
@@ -157,17 +161,19 @@ impl Run {
     fn lookup(self, input: Documents, lookup: Lookup) -> Documents {
         let lookup = Arc::new(lookup);
         let groups = stream::try_unfold((input, None::<Candidates>), move |(mut input, earlier)| {
-            let run = self.clone();
+            let executor = self.clone();
             let lookup = lookup.clone();
             async move {
-                let (documents, reservation) = run.gather(&mut input, JOINED_DOCUMENTS, JOINED_BYTES).await?;
+                let (documents, reservation) = executor
+                    .gather(&mut input, LOOKUP_GROUP_DOCUMENTS, LOOKUP_GROUP_BYTES)
+                    .await?;
                 if documents.is_empty() {
                     return Result::Ok(None);
                 }
 
                 let candidates = match earlier {
                     Some(candidates) => candidates,
-                    None => run.candidates(&lookup, &documents).await?,
+                    None => executor.candidates(&lookup, &documents).await?,
                 };
                 let reusable = if lookup.is_by_field() {
                     None
@@ -175,8 +181,8 @@ impl Run {
                     Some(candidates.clone())
                 };
 
-                let join = move |document| run.clone().join(lookup.clone(), candidates.clone(), document);
-                let joined = holding(from_memory(documents).and_then(join).boxed(), reservation);
+                let join = move |document| executor.clone().join(lookup.clone(), candidates.clone(), document);
+                let joined = with_reservation(from_memory(documents).and_then(join).boxed(), reservation);
                 Ok(Some((joined, (input, reusable))))
             }
         });
@@ -188,21 +194,21 @@ impl Run {
         let mut reservation = self.remote.memory.reserve(0)?;
         let mut found = self.read(&lookup.from, lookup.candidates(documents)?)?;
         while let Some(document) = found.try_next().await? {
-            reservation.grow_to(lookup.keep(&mut candidates, &document)?)?;
+            reservation.grow_to(lookup.add_candidate(&mut candidates, &document)?)?;
         }
         Ok(Arc::new((candidates, reservation)))
     }
 
     async fn join(self, lookup: Arc<Lookup>, candidates: Candidates, document: Bytes) -> Result<Bytes> {
         let (stages, context) = lookup.pipeline(&document)?;
-        let run = Run { context, ..self };
+        let executor = Executor { context, ..self };
         let matches = from_memory(lookup.matches(&candidates.0, &document)?);
-        let (results, _) = run.all(run.through(matches, stages)?).await?;
-        Ok(lookup.joined(document, results)?)
+        let (results, _) = executor.gather_all(executor.apply_stages(matches, stages)?).await?;
+        Ok(lookup.attach_results(document, results)?)
     }
 }
 
-async fn source(remote: Arc<Remote>, name: Namespace, source: Source) -> Result<Documents> {
+async fn open_source(remote: Arc<Remote>, name: Namespace, source: Source) -> Result<Documents> {
     match source {
         Source::Nothing => Ok(from_memory(Vec::new())),
         Source::Scan(scan) => {
@@ -213,19 +219,25 @@ async fn source(remote: Arc<Remote>, name: Namespace, source: Source) -> Result<
             let count = remote
                 .count(remote.request(&name, scan.selection.as_bytes(), None))
                 .await?;
-            let result = if count > 0 { collector.of_count(count) } else { None };
+            let result = if count > 0 {
+                collector.result_for_count(count)
+            } else {
+                None
+            };
             Ok(from_memory(Vec::from_iter(result)))
         }
-        Source::CollectionStatistics(options) => Ok(listed([collection_statistics(&remote, &name, &options).await?])),
+        Source::CollectionStatistics(options) => {
+            Ok(stream_of([collection_statistics(&remote, &name, &options).await?]))
+        }
         Source::IndexStatistics => {
             let accesses = rawdoc! { "ops": 0_i64, "since": DateTime::from_millis(remote.host.clock.now_ms()) };
-            let described = |index: &RawDocumentBuf| {
+            let describe = |index: &RawDocumentBuf| {
                 let name = index.get_str("name")?;
                 let key = index.get_document("key")?.to_owned();
                 Ok(rawdoc! { "name": name, "key": key, "accesses": accesses.clone(), "spec": index.clone() })
             };
-            let indexes = &remote.catalog.stored(&name)?.indexes;
-            Ok(listed(indexes.iter().map(described).collect::<Result<Vec<_>>>()?))
+            let indexes = &remote.catalog.require_collection(&name)?.indexes;
+            Ok(stream_of(indexes.iter().map(describe).collect::<Result<Vec<_>>>()?))
         }
     }
 }
@@ -243,37 +255,37 @@ async fn collection_statistics(remote: &Remote, name: &Namespace, options: &RawD
         );
     }
     if options.get_document("count").is_ok() {
-        statistics.append(cstr!("count"), narrowest(catalog.stored(name)?.count));
+        statistics.append(cstr!("count"), narrowest(catalog.require_collection(name)?.count));
     }
     Ok(statistics)
 }
 
-fn deferred(documents: impl Future<Output = Result<Documents>> + Send + 'static) -> Documents {
+fn lazy_stream(documents: impl Future<Output = Result<Documents>> + Send + 'static) -> Documents {
     documents.try_flatten_stream().boxed()
 }
 
 fn filter_map(input: Documents, mut step: impl FnMut(Bytes) -> Result<Option<Bytes>> + Send + 'static) -> Documents {
     input
-        .then(yielding)
+        .then(yield_if_due)
         .try_filter_map(move |document| ready(step(document)))
         .boxed()
 }
 
-fn produced(documents: Produced) -> Documents {
-    stream::iter(documents).then(yielding).err_into().boxed()
+fn from_iterator(documents: Produced) -> Documents {
+    stream::iter(documents).then(yield_if_due).err_into().boxed()
 }
 
 /// Yields now and then, so that a time limit or a closed connection stops work that never waits.
-async fn yielding<T>(item: T) -> T {
+async fn yield_if_due<T>(item: T) -> T {
     consume_budget().await;
     item
 }
 
 fn from_memory(documents: Vec<Bytes>) -> Documents {
-    produced(Box::new(documents.into_iter().map(Ok)))
+    from_iterator(Box::new(documents.into_iter().map(Ok)))
 }
 
-pub fn listed(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Documents {
+pub fn stream_of(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Documents {
     from_memory(
         documents
             .into_iter()
@@ -283,7 +295,7 @@ pub fn listed(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Documents 
 }
 
 /// Keeps a reservation as long as the documents.
-fn holding(documents: Documents, reservation: Reservation) -> Documents {
+fn with_reservation(documents: Documents, reservation: Reservation) -> Documents {
     documents
         .inspect(move |_| {
             let _held = &reservation;

@@ -39,7 +39,8 @@ impl Bounds {
     /// The order of two values, if their bounds decide it.
     pub fn compare(&self, other: &Bounds) -> Result<Ordering> {
         match (&self.inexact, &other.inexact) {
-            (Some(one), Some(other)) if one.simple == other.simple => Ok(Ordering::Equal),
+            (Some(left), Some(right)) if left.simple == right.simple => Ok(Ordering::Equal),
+            // The ranges overlap, so either order is possible.
             (Some(inexact), _) | (_, Some(inexact)) if self.low <= *other.high() && other.low <= *self.high() => {
                 Err(inexact.error.clone())
             }

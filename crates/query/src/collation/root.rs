@@ -1,5 +1,9 @@
 //! Collation keys by the Unicode Collation Algorithm, in the root order of ICU 57, which MongoDB uses.
 //!
+//! Each character has three weights: the *primary* one for its base letter, the *secondary* one for its accent, and the
+//! *tertiary* one for its case or variant. Two texts are compared by all their primary weights first, and by the next level
+//! only if those are equal. So `role` < `Role` < `rôle` < `roles`. The *strength* is the number of levels that count.
+//!
 //! The tables cover the common Latin, Greek and Cyrillic letters and the usual punctuation. Any other character has
 //! only bounds, because a guess at its weight would give wrong answers.
 
@@ -115,6 +119,8 @@ pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
     let mut key = Vec::with_capacity(text.len() * 3);
     let mut elements: Vec<Weights> = Vec::with_capacity(text.len());
 
+    // A run is one character, or a whole number under `numericOrdering`. A number is written as the weight of `0`, its length
+    // and its digits, so that a longer number is greater.
     let is_number = |character: &char| options.numeric && character.is_ascii_digit();
     for run in decomposed(text)?.chunk_by(|previous, next| is_number(previous) && is_number(next)) {
         let character = if is_number(&run[0]) { '0' } else { run[0] };
@@ -172,8 +178,8 @@ pub fn bounds(text: &str, unsupported: char, options: &Options) -> [Vec<u8>; 2] 
     };
     let weights = |text| key(text, &primary).unwrap_or_default();
 
-    let mut known = text.split(unsupported).next().unwrap_or_default();
-    let next = match unsupported {
+    let mut known_prefix = text.split(unsupported).next().unwrap_or_default();
+    let suffixes = match unsupported {
         // Letters of scripts that follow Cyrillic: Armenian, Hebrew, Arabic, Devanagari, Thai, Georgian, kana, Han, Hangul.
         '\u{531}'..='\u{556}'
         | '\u{561}'..='\u{586}'
@@ -192,15 +198,15 @@ pub fn bounds(text: &str, unsupported: char, options: &Options) -> [Vec<u8>; 2] 
         '\u{1f300}'..='\u{1f579}' | '\u{1f600}'..='\u{1f64f}' => [weights("~"), weights("¤")],
         _ => {
             // The unsupported character may continue a number or turn и into й, which changes the weights before it.
-            known = known.trim_end_matches(|last: char| {
+            known_prefix = known_prefix.trim_end_matches(|last: char| {
                 last.is_ascii_digit() || canonical_combining_class(last) != 0 || "иИѝЍӣӢӥӤ".contains(last)
             });
             [Vec::new(), vec![u8::MAX]]
         }
     };
 
-    match key(known, &primary) {
-        Ok(prefix) => next.map(|suffix| [&prefix[..], &suffix].concat()),
+    match key(known_prefix, &primary) {
+        Ok(prefix) => suffixes.map(|suffix| [&prefix[..], &suffix].concat()),
         Err(_) => unbounded(),
     }
 }
@@ -239,7 +245,11 @@ fn can_follow(before: &[char], next: char) -> bool {
     match (before.last(), next) {
         _ if next.is_ascii() => true,
         (Some('l' | 'L'), '·') | (Some('и' | 'И'), '\u{306}' | '\u{31b}'..='\u{338}') => false,
-        (Some(last), _) => !(1..canonical_combining_class(*last)).contains(&canonical_combining_class(next)),
+        (Some(last), _) => {
+            // Accents must ascend by their combining class. A character of class 0 is no accent.
+            let next_class = canonical_combining_class(next);
+            next_class == 0 || next_class >= canonical_combining_class(*last)
+        }
         (None, _) => true,
     }
 }

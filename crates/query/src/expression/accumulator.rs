@@ -25,7 +25,7 @@ pub enum Method {
 }
 
 impl Method {
-    pub fn named(name: &[u8]) -> Option<Method> {
+    pub fn from_name(name: &[u8]) -> Option<Method> {
         Some(match name {
             b"$sum" => Method::Sum,
             b"$avg" => Method::Average,
@@ -90,7 +90,7 @@ impl Accumulator {
             }
             Method::Merge if !value.is_nullish() => {
                 let earlier = self.values.first().map_or(Ok(Vec::new()), Value::fields)?;
-                self.replace(&arrays::merged(earlier.into_iter().chain(value.fields()?))?, None);
+                self.replace(&arrays::merge_fields(earlier.into_iter().chain(value.fields()?))?, None);
             }
             _ => {}
         }
@@ -99,7 +99,7 @@ impl Accumulator {
 
     fn keep(&mut self, value: &Value, key: Option<DocumentKey>) {
         self.bytes += value.bytes.len() + VALUE_OVERHEAD + key.as_ref().map_or(0, |key| key.0.len() + VALUE_OVERHEAD);
-        self.values.push(value.detached());
+        self.values.push(value.deep_copy());
         self.keys.extend(key);
     }
 
@@ -113,14 +113,14 @@ impl Accumulator {
             Method::Sum => self.sum.total(),
             Method::Average => self.sum.average(),
             Method::Push | Method::AddToSet => Value::array(self.values),
-            Method::Merge if self.values.is_empty() => arrays::merged([]),
+            Method::Merge if self.values.is_empty() => arrays::merge_fields([]),
             _ => Ok(self.values.pop().map_or_else(Value::null, Value::or_null)),
         }
     }
 }
 
 /// Accumulates the arguments of an expression, or the items of its only argument.
-pub fn of_arguments(method: Method, arguments: &[Value], context: &Context) -> Result<Value> {
+pub fn accumulate(method: Method, arguments: &[Value], context: &Context) -> Result<Value> {
     let values = match arguments {
         [only] if only.kind == kind::ARRAY => &only.items()?,
         _ => arguments,
@@ -129,7 +129,7 @@ pub fn of_arguments(method: Method, arguments: &[Value], context: &Context) -> R
     if method == Method::Merge {
         // All at once, since merging them one by one takes quadratic time.
         let documents = values.iter().filter(|value| !value.is_nullish());
-        return arrays::merged(documents.map(Value::fields).collect::<Result<Vec<_>>>()?.concat());
+        return arrays::merge_fields(documents.map(Value::fields).collect::<Result<Vec<_>>>()?.concat());
     }
 
     let mut accumulator = Accumulator::new(method);

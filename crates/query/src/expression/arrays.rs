@@ -7,7 +7,7 @@ use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::kind;
 
 use crate::Context;
-use crate::error::{Result, at_most, invalid};
+use crate::error::{Result, check_limit, invalid};
 use crate::owned::Value;
 use crate::value::any;
 
@@ -43,7 +43,7 @@ pub fn slice(arguments: &[Value]) -> Result<Value> {
 
 pub fn concat(arrays: &[Value]) -> Result<Value> {
     let bytes = arrays.iter().map(|array| array.bytes.len()).sum();
-    at_most(bytes, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
+    check_limit(bytes, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
 
     let items = arrays.iter().map(Value::items).collect::<Result<Vec<_>>>()?;
     Value::array(items.into_iter().flatten())
@@ -60,7 +60,7 @@ pub fn range(arguments: &[Value]) -> Result<Value> {
     let distance = ((end - start) * step.signum()).max(0).unsigned_abs();
     let count = distance.div_ceil(step.unsigned_abs()) as i64;
     // An item of a long array takes 13 bytes with its name.
-    at_most(count as usize, limits::BSON_MAX_BYTES / 13, "numbers in a $range")?;
+    check_limit(count as usize, limits::BSON_MAX_BYTES / 13, "numbers in a $range")?;
     Value::array((0..count).map(|index| Value::narrowest(start + index * step)))
 }
 
@@ -90,6 +90,7 @@ pub fn intersection(arrays: &[Value], context: &Context) -> Result<Value> {
     Value::array(common.into_values())
 }
 
+/// The distinct items of the first array that the second lacks, in their order.
 pub fn difference(pair: &[Value], context: &Context) -> Result<Vec<Value>> {
     let mut seen = set(&pair[1], context)?;
     let mut kept = Vec::new();
@@ -102,7 +103,7 @@ pub fn difference(pair: &[Value], context: &Context) -> Result<Vec<Value>> {
 }
 
 /// `$objectToArray`.
-pub fn of_document(arguments: &[Value]) -> Result<Value> {
+pub fn from_document(arguments: &[Value]) -> Result<Value> {
     let pair = |(name, value)| Value::document([("k", Value::from(&*String::from_utf8_lossy(name))), ("v", value)]);
     let pairs = arguments[0].fields()?.into_iter().map(pair);
     Value::array(pairs.collect::<Result<Vec<_>>>()?)
@@ -123,11 +124,11 @@ pub fn to_document(arguments: &[Value]) -> Result<Value> {
             _ => return Err(invalid("each item must be [name, value] or {k: name, v: value}")),
         }
     }
-    merged(pairs.iter().map(|(name, value)| (name.as_bytes(), value.clone())))
+    merge_fields(pairs.iter().map(|(name, value)| (name.as_bytes(), value.clone())))
 }
 
 /// A document in which each name has its first position and its last value.
-pub fn merged<'a>(fields: impl IntoIterator<Item = (&'a [u8], Value)>) -> Result<Value> {
+pub fn merge_fields<'a>(fields: impl IntoIterator<Item = (&'a [u8], Value)>) -> Result<Value> {
     let mut first_positions = BTreeMap::new();
     let mut merged = BTreeMap::new();
     for (position, (name, value)) in fields.into_iter().enumerate() {

@@ -13,7 +13,7 @@ use crate::owned::Value;
 use crate::value::TYPES;
 use crate::{Context, QueryError, value};
 
-/// `$convert`.
+/// `$convert`. The options `onError` and `onNull` are missing if they were left out, and wrapped as `{value: …}` otherwise.
 pub fn with_options(arguments: &[Value], context: &Context) -> Result<Value> {
     let input = &arguments[0];
     let target = &arguments[1];
@@ -23,28 +23,43 @@ pub fn with_options(arguments: &[Value], context: &Context) -> Result<Value> {
     let is_target =
         |(name, kind): &&(&str, u8)| target.text() == Ok(name) || target.small_integer() == Ok(i64::from(*kind));
     let target_type = TYPES.iter().find(is_target);
-    let converted = target_type.map(|(_, kind)| checked(*kind, input, context));
+    if target_type.is_none() && !target.is_nullish() {
+        return Err(unknown_target_error(target));
+    }
 
-    match converted {
-        None if target.kind == DOCUMENT => Err(unsupported("a document in \"to\" of $convert", "name the type")),
-        None if target.text() == Ok("missing") => Err(unsupported("a conversion to \"missing\"", "use $$REMOVE")),
-        None if !target.is_nullish() => Err(invalid("\"to\" names no type")),
-        _ if input.is_nullish() && !on_null.is_missing() => on_null.field("value"),
-        None => Ok(Value::null()),
-        Some(Err(QueryError::Invalid(_))) if !on_error.is_missing() => on_error.field("value"),
-        Some(converted) => converted,
+    if input.is_nullish() && !on_null.is_missing() {
+        return on_null.field("value");
+    }
+    let Some((_, target_kind)) = target_type else {
+        return Ok(Value::null());
+    };
+
+    match checked(*target_kind, input, context) {
+        Err(QueryError::Invalid(_)) if !on_error.is_missing() => on_error.field("value"),
+        converted => converted,
     }
 }
 
-/// Like [`to`], but it rejects the conversions that later servers have added, so that `onError` does not hide them.
+fn unknown_target_error(target: &Value) -> QueryError {
+    if target.kind == DOCUMENT {
+        unsupported("a document in \"to\" of $convert", "name the type")
+    } else if target.text() == Ok("missing") {
+        unsupported("a conversion to \"missing\"", "use $$REMOVE")
+    } else {
+        invalid("\"to\" names no type")
+    }
+}
+
+/// Like [`to`], but a conversion that only newer servers have is "unsupported" instead of "invalid" if the source is such a
+/// server. Otherwise `onError` would replace a result that the server gives.
 pub fn checked(target: u8, input: &Value, context: &Context) -> Result<Value> {
-    let is_added = match (input.kind, target) {
-        (BINARY, _) | (_, BINARY) => context.is_since(8, 0),
-        (_, STRING | ARRAY | DOCUMENT) => context.is_since(8, 1),
+    let server_may_convert = match (input.kind, target) {
+        (BINARY, _) | (_, BINARY) => context.is_version_at_least(8, 0),
+        (_, STRING | ARRAY | DOCUMENT) => context.is_version_at_least(8, 1),
         _ => false,
     };
     match to(target, input) {
-        Err(QueryError::Invalid(_)) if is_added => Err(unsupported(
+        Err(QueryError::Invalid(_)) if server_may_convert => Err(unsupported(
             format!("this conversion of the type {}", input.type_name()),
             ON_A_SERVER,
         )),
@@ -54,7 +69,7 @@ pub fn checked(target: u8, input: &Value, context: &Context) -> Result<Value> {
 
 /// Converts a value to the BSON type `target`.
 pub fn to(target: u8, input: &Value) -> Result<Value> {
-    let integer = |number: i64| match target {
+    let integer_or_date = |number: i64| match target {
         INT32 => i32::try_from(number).ok().map(Value::from),
         INT64 => Some(number.into()),
         _ => Some(Value::date(number)),
@@ -72,20 +87,21 @@ pub fn to(target: u8, input: &Value) -> Result<Value> {
             Some(to(target, &dates::milliseconds(input)?.into())?)
         }
         (INT32, INT64) | (INT64 | DOUBLE | DECIMAL128, INT32 | INT64 | DATE) => {
-            value::truncated(input.element()).and_then(integer)
+            value::truncated(input.element()).and_then(integer_or_date)
         }
         (INT32 | INT64, DOUBLE) => Some(numbers::double(input).into()),
         (DECIMAL128, DOUBLE) => Some(to(DOUBLE, &to(STRING, input)?)?),
         (INT32 | INT64 | DOUBLE, DECIMAL128) => Some(numbers::decimal(input)?.encode()?),
-        (STRING, INT32 | INT64) => input.text()?.parse().ok().and_then(integer),
+        (STRING, INT32 | INT64) => input.text()?.parse().ok().and_then(integer_or_date),
         (STRING, DOUBLE) => {
             // Digits that overflow a double are an error, but the words for infinity and NaN are not.
-            let has_digits = input.bytes[4..].iter().any(u8::is_ascii_digit);
+            let has_digits = input.text()?.bytes().any(|byte| byte.is_ascii_digit());
             let number = input.text()?.parse::<f64>().ok();
             number
                 .filter(|number| number.is_finite() || !has_digits)
                 .map(Value::from)
         }
+        // A text with neither digits nor letters, such as a lone sign or dot, is no number.
         (STRING, DECIMAL128) if !input.text()?.contains(char::is_alphanumeric) => None,
         (STRING, DECIMAL128) => input
             .text()?
@@ -104,15 +120,16 @@ pub fn to(target: u8, input: &Value) -> Result<Value> {
             .first_chunk()
             .and_then(|bytes| text(Decimal128::from_bytes(*bytes).to_string())),
         (OBJECT_ID, STRING) => text(hex::encode(&input.bytes)),
-        (DATE, STRING) => Some(dates::formatted(
-            &dates::zoned(input, &Value::missing())?,
+        (DATE, STRING) => Some(dates::format_date(
+            &dates::in_time_zone(input, &Value::missing())?,
             dates::ISO_FORMAT,
         )?),
         _ => None,
     };
-    converted.ok_or_else(|| input.is_not("convertible; $convert has the option onError"))
+    converted.ok_or_else(|| input.type_error("convertible; $convert has the option onError"))
 }
 
+/// Parses ISO 8601. A time without an offset is in UTC, and a day without a time begins at midnight.
 fn parse_date(text: &str) -> Result<Value> {
     let time = ["", "Z", "T00:00Z"]
         .iter()

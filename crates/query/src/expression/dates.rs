@@ -21,7 +21,7 @@ pub fn milliseconds(date: &Value) -> Result<i64> {
     };
     date.as_date()
         .or(seconds.map(|seconds| seconds * 1000))
-        .ok_or_else(|| date.is_not("a date"))
+        .ok_or_else(|| date.type_error("a date"))
 }
 
 fn out_of_range(_: jiff::Error) -> QueryError {
@@ -29,7 +29,7 @@ fn out_of_range(_: jiff::Error) -> QueryError {
 }
 
 /// A date in a time zone, or in UTC if that is missing.
-pub fn zoned(date: &Value, zone: &Value) -> Result<Zoned> {
+pub fn in_time_zone(date: &Value, zone: &Value) -> Result<Zoned> {
     let zone = if zone.is_missing() {
         TimeZone::UTC
     } else {
@@ -76,7 +76,7 @@ pub fn part(arguments: &[Value], part: fn(&Zoned) -> i16) -> Result<Value> {
         return Ok(Value::null());
     }
 
-    let time = zoned(&arguments[0], arguments.get(1).unwrap_or(&Value::missing()))?;
+    let time = in_time_zone(&arguments[0], arguments.get(1).unwrap_or(&Value::missing()))?;
     Ok(i32::from(part(&time)).into())
 }
 
@@ -91,30 +91,30 @@ pub fn to_string(arguments: &[Value], context: &Context) -> Result<Value> {
             on_null.field("value")
         }
         [date, zone, format, _] if !has_null(arguments) => {
-            let time = zoned(date, zone)?;
+            let time = in_time_zone(date, zone)?;
             let format = if format.is_missing() {
                 default_format(zone, context)?
             } else {
                 format.text()?
             };
-            formatted(&time, format)
+            format_date(&time, format)
         }
         _ => Ok(Value::null()),
     }
 }
 
-/// From 8.0 on, only a time in UTC ends in Z. Other names of that zone, such as GMT, do not count.
+/// From MongoDB 8.0 on, the default format ends in Z only for "UTC" or an offset of zero, and not for aliases such as GMT.
 fn default_format(zone: &Value, context: &Context) -> Result<&'static str> {
     let is_utc =
         zone.is_missing() || zone.text()? == "UTC" || zone.text()?.chars().all(|character| "+-0:".contains(character));
-    Ok(if is_utc || !context.is_since(8, 0) {
+    Ok(if is_utc || !context.is_version_at_least(8, 0) {
         ISO_FORMAT
     } else {
         ISO_FORMAT.trim_end_matches('Z')
     })
 }
 
-pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
+pub fn format_date(time: &Zoned, format: &str) -> Result<Value> {
     let mut text = String::new();
     let mut characters = format.chars();
     while let Some(character) = characters.next() {
@@ -144,7 +144,7 @@ pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
 
 /// `$dateTrunc`.
 pub fn truncate(arguments: &[Value]) -> Result<Value> {
-    let [date, unit, zone, size, first_day] = arguments else {
+    let [date, unit, zone, bin_size, start_of_week] = arguments else {
         return Ok(Value::null());
     };
     // The last argument, `startOfWeek`, is ignored for all other units, even if it is null.
@@ -157,19 +157,25 @@ pub fn truncate(arguments: &[Value]) -> Result<Value> {
         return Ok(Value::null());
     }
 
-    let time = zoned(date, zone)?;
+    let time = in_time_zone(date, zone)?;
     let unit = unit.text()?;
-    let size = if size.is_missing() { 1 } else { size.small_integer()? };
+    let bin_size = if bin_size.is_missing() {
+        1
+    } else {
+        bin_size.small_integer()?
+    };
 
-    if size >= 1
+    if bin_size >= 1
         && let Some(unit_ms) = fixed_length_ms(unit)
     {
         // The server counts bins from this day.
         let origin_ms = start_of_day_ms(jiff::civil::date(2000, 1, 1), time.time_zone())?;
         let date_ms = milliseconds(date)?;
-        return Ok(Value::date(date_ms - (date_ms - origin_ms).rem_euclid(unit_ms * size)));
+        return Ok(Value::date(
+            date_ms - (date_ms - origin_ms).rem_euclid(unit_ms * bin_size),
+        ));
     }
-    if size != 1 {
+    if bin_size != 1 {
         return Err(unsupported(
             "this binSize of $dateTrunc",
             "give a positive number of hours",
@@ -177,10 +183,10 @@ pub fn truncate(arguments: &[Value]) -> Result<Value> {
     }
 
     let day = time.date();
-    let first = match unit {
+    let first_day_of_bin = match unit {
         "day" => day,
         "week" => {
-            let days_into_week = (day.weekday().to_sunday_zero_offset() - weekday(first_day)?).rem_euclid(7);
+            let days_into_week = (day.weekday().to_sunday_zero_offset() - weekday(start_of_week)?).rem_euclid(7);
             day.saturating_sub(days_into_week.days())
         }
         "month" => day.first_of_month(),
@@ -188,7 +194,7 @@ pub fn truncate(arguments: &[Value]) -> Result<Value> {
         "year" => day.first_of_year(),
         _ => return Err(invalid(format!("{} is not a unit of time", quoted(unit)))),
     };
-    start_of_day_ms(first, time.time_zone()).map(Value::date)
+    start_of_day_ms(first_day_of_bin, time.time_zone()).map(Value::date)
 }
 
 /// The length of a unit that does not depend on the calendar.

@@ -80,20 +80,22 @@ impl Decimal {
 
     pub fn plus(self, other: Decimal) -> Result<Decimal> {
         let exponent = self.exponent.min(other.exponent);
-        let left = self.scaled(exponent)?;
-        let right = other.scaled(exponent)?;
+        let left = self.coefficient_at(exponent)?;
+        let right = other.coefficient_at(exponent)?;
 
         let (negative, coefficient) = if self.negative == other.negative {
             (self.negative, left.checked_add(right).ok_or_else(out_of_range)?)
         } else {
-            (left != right && self.negative == (left > right), left.abs_diff(right))
+            // The operand of greater magnitude gives the sign. Equal magnitudes give a positive zero.
+            let greater_is_negative = if left > right { self.negative } else { other.negative };
+            (left != right && greater_is_negative, left.abs_diff(right))
         };
         Decimal {
             negative,
             coefficient,
             exponent,
         }
-        .fitted()
+        .round_to_precision()
     }
 
     pub fn times(self, other: Decimal) -> Result<Decimal> {
@@ -105,11 +107,11 @@ impl Decimal {
                 .ok_or_else(out_of_range)?,
             exponent: self.exponent + other.exponent,
         };
-        product.fitted()
+        product.round_to_precision()
     }
 
     /// Long division by a divisor other than zero.
-    pub fn over(self, divisor: Decimal) -> Result<Decimal> {
+    pub fn divided_by(self, divisor: Decimal) -> Result<Decimal> {
         let mut coefficient = self.coefficient / divisor.coefficient;
         let mut remainder = self.coefficient % divisor.coefficient;
         let mut exponent = self.exponent - divisor.exponent;
@@ -129,13 +131,13 @@ impl Decimal {
             coefficient,
             exponent,
         }
-        .fitted()
+        .round_to_precision()
     }
 
     /// The nearest value with this exponent.
-    pub fn quantized(self, exponent: i32, rounding: Rounding) -> Result<Decimal> {
+    pub fn quantize(self, exponent: i32, rounding: Rounding) -> Result<Decimal> {
         if exponent <= self.exponent {
-            let coefficient = self.scaled(exponent)?;
+            let coefficient = self.coefficient_at(exponent)?;
             if coefficient >= 10_u128.pow(DIGITS) {
                 return Err(out_of_range());
             }
@@ -149,34 +151,34 @@ impl Decimal {
         let unit = 10_u128.saturating_pow(exponent.abs_diff(self.exponent));
         let whole = self.coefficient / unit;
         let fraction = self.coefficient % unit;
-        let grows = match rounding {
+        let rounds_away_from_zero = match rounding {
             Rounding::HalfEven => fraction > unit / 2 || (fraction == unit / 2 && whole % 2 == 1),
             Rounding::Up => fraction != 0 && !self.negative,
             Rounding::Down => fraction != 0 && self.negative,
             Rounding::ToZero => false,
         };
         Ok(Decimal {
-            coefficient: whole + u128::from(grows),
+            coefficient: whole + u128::from(rounds_away_from_zero),
             exponent,
             ..self
         })
     }
 
-    /// The coefficient for an exponent that is not larger.
-    fn scaled(self, exponent: i32) -> Result<u128> {
+    /// The coefficient that this value has when it is written with `exponent`, which must not exceed its own.
+    fn coefficient_at(self, exponent: i32) -> Result<u128> {
         let unit = 10_u128.checked_pow(exponent.abs_diff(self.exponent));
         unit.and_then(|unit| self.coefficient.checked_mul(unit))
             .ok_or_else(out_of_range)
     }
 
     /// This value, rounded to the digits that a Decimal128 has.
-    fn fitted(self) -> Result<Decimal> {
+    fn round_to_precision(self) -> Result<Decimal> {
         let digits = self.coefficient.checked_ilog10().unwrap_or(0) + 1;
         match digits.saturating_sub(DIGITS) {
             0 => Ok(self),
             excess => self
-                .quantized(self.exponent + excess as i32, Rounding::HalfEven)?
-                .fitted(),
+                .quantize(self.exponent + excess as i32, Rounding::HalfEven)?
+                .round_to_precision(),
         }
     }
 }

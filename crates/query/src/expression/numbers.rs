@@ -10,6 +10,7 @@ use crate::{Context, value};
 /// The digits of a double that the server keeps when it makes a decimal of it.
 const DOUBLE_DIGITS: u32 = 15;
 
+/// The numeric types of BSON, from the narrowest to the widest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Width {
     #[default]
@@ -33,7 +34,7 @@ fn width(number: &Value) -> Result<Width> {
         kind::INT64 => Ok(Width::Long),
         kind::DOUBLE => Ok(Width::Double),
         kind::DECIMAL128 => Ok(Width::Decimal),
-        _ => Err(number.is_not("a number")),
+        _ => Err(number.type_error("a number")),
     }
 }
 
@@ -73,7 +74,7 @@ fn of_integer(number: i128, min_width: Width) -> Value {
 pub struct Sum {
     width: Width,
     integers: i128,
-    doubles: Option<(f64, f64)>,
+    doubles: Option<CompensatedSum>,
     decimals: Decimal,
     count: i64,
 }
@@ -83,7 +84,7 @@ impl Sum {
         let width = width(number)?;
         match width {
             Width::Int | Width::Long => self.integers += integer(number),
-            Width::Double => self.doubles = Some(two_sum(self.doubles.unwrap_or_default(), double(number))),
+            Width::Double => self.doubles = Some(self.doubles.unwrap_or_default().plus(double(number))),
             Width::Decimal => self.decimals = self.decimals.plus(decimal(number)?)?,
         }
         self.width = self.width.max(width);
@@ -95,9 +96,10 @@ impl Sum {
         match self.width {
             Width::Int | Width::Long => Ok(of_integer(self.integers, self.width)),
             Width::Double => {
+                // One double cannot hold a large integer exactly, so the integers are added in two parts.
                 let high = self.integers as f64;
                 let low = (self.integers - high as i128) as f64;
-                let (sum, error) = two_sum(two_sum(self.doubles.unwrap_or_default(), high), low);
+                let CompensatedSum { sum, error } = self.doubles.unwrap_or_default().plus(high).plus(low);
                 Ok(if sum.is_finite() { sum + error } else { sum }.into())
             }
             // Versions of the server differ in the digits that they take from the doubles.
@@ -116,11 +118,24 @@ impl Sum {
     }
 }
 
-/// Knuth's 2Sum: adds a term to a sum, and what the addition loses to its error.
-fn two_sum((sum, error): (f64, f64), term: f64) -> (f64, f64) {
-    let next = sum + term;
-    let taken = next - sum;
-    (next, error + ((sum - (next - taken)) + (term - taken)))
+/// A sum of doubles, and the rounding error that it has accumulated.
+#[derive(Clone, Copy, Debug, Default)]
+struct CompensatedSum {
+    sum: f64,
+    error: f64,
+}
+
+impl CompensatedSum {
+    /// Adds a term by Knuth's 2Sum, which computes exactly what the addition loses.
+    fn plus(self, term: f64) -> CompensatedSum {
+        let sum = self.sum + term;
+        let rounded_term = sum - self.sum;
+        let lost = (self.sum - (sum - rounded_term)) + (term - rounded_term);
+        CompensatedSum {
+            sum,
+            error: self.error + lost,
+        }
+    }
 }
 
 /// `$add`. Unlike [`Sum`], it rounds after each term.
@@ -142,12 +157,13 @@ pub fn add(terms: &[Value]) -> Result<Value> {
     }
 
     match date {
-        Some(date) => shifted(date, &sum, i64::checked_add),
+        Some(date) => shift_date(date, &sum, i64::checked_add),
         None => Ok(sum),
     }
 }
 
-fn shifted(date: i64, by: &Value, shift: fn(i64, i64) -> Option<i64>) -> Result<Value> {
+fn shift_date(date: i64, by: &Value, shift: fn(i64, i64) -> Option<i64>) -> Result<Value> {
+    // This rejects a value that is no number.
     width(by)?;
     let shifted = value::integer(by.element()).and_then(|milliseconds| shift(date, milliseconds));
     shifted.map(Value::date).ok_or_else(|| {
@@ -163,7 +179,7 @@ pub fn subtract(pair: &[Value]) -> Result<Value> {
     let right = &pair[1];
     match (left.as_date(), right.as_date()) {
         (Some(later), Some(earlier)) => Ok(later.wrapping_sub(earlier).into()),
-        (Some(date), None) => shifted(date, right, i64::checked_sub),
+        (Some(date), None) => shift_date(date, right, i64::checked_sub),
         _ => match widest(left, right)? {
             Width::Double => Ok((double(left) - double(right)).into()),
             Width::Decimal => {
@@ -191,7 +207,7 @@ pub fn multiply(factors: &[Value]) -> Result<Value> {
     Ok(product)
 }
 
-/// The width of a division whose divisor is not zero.
+/// The width of a division. Fails if the divisor is zero.
 fn division_width(pair: &[Value]) -> Result<Width> {
     let width = widest(&pair[0], &pair[1])?;
     if !pair[1].is_truthy() {
@@ -202,7 +218,7 @@ fn division_width(pair: &[Value]) -> Result<Width> {
 
 pub fn divide(pair: &[Value]) -> Result<Value> {
     match division_width(pair)? {
-        Width::Decimal => decimal(&pair[0])?.over(decimal(&pair[1])?)?.encode(),
+        Width::Decimal => decimal(&pair[0])?.divided_by(decimal(&pair[1])?)?.encode(),
         _ => Ok((double(&pair[0]) / double(&pair[1])).into()),
     }
 }
@@ -211,7 +227,11 @@ pub fn remainder(pair: &[Value], context: &Context) -> Result<Value> {
     match division_width(pair)? {
         Width::Decimal => Err(unsupported("$mod of a decimal", "use $toLong or $toDouble")),
         // Before 8.0, the server takes a whole divisor for an integer.
-        Width::Double if !context.is_since(8, 0) && pair[0].kind != kind::DOUBLE && pair[1].small_integer().is_ok() => {
+        Width::Double
+            if !context.is_version_at_least(8, 0)
+                && pair[0].kind != kind::DOUBLE
+                && pair[1].small_integer().is_ok() =>
+        {
             remainder(&[pair[0].clone(), Value::narrowest(pair[1].small_integer()?)], context)
         }
         Width::Double => Ok((double(&pair[0]) % double(&pair[1])).into()),
@@ -245,15 +265,15 @@ pub fn round(arguments: &[Value], rounding: Rounding) -> Result<Value> {
     };
 
     match width(number)? {
-        Width::Decimal => decimal(number)?.quantized(exponent, rounding)?.encode(),
+        Width::Decimal => decimal(number)?.quantize(exponent, rounding)?.encode(),
         Width::Double => {
             let rounded = Decimal::of_double(double(number), decimal::DIGITS)
-                .and_then(|exact| exact.quantized(exponent, rounding));
+                .and_then(|exact| exact.quantize(exponent, rounding));
             // Rounding fails for a double that has no digit at that decimal place, and such a double stays as it is.
             Ok(rounded.map_or_else(|_| number.clone(), |rounded| rounded.to_double().into()))
         }
         width => {
-            let rounded = decimal(number)?.quantized(exponent.max(0), rounding)?.encode()?;
+            let rounded = decimal(number)?.quantize(exponent.max(0), rounding)?.encode()?;
             let rounded = value::integer(rounded.element()).ok_or_else(|| invalid("the result exceeds 64 bits"))?;
             Ok(of_integer(rounded.into(), width))
         }

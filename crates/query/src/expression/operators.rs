@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use headwater_oplog::raw::kind;
 
 use self::Arguments::{Date, Listed, Named};
-use super::accumulator::{Method, of_arguments};
+use super::accumulator::{Method, accumulate};
 use super::numbers::Rounding;
 use super::{arrays, convert, dates, numbers, strings};
 use crate::error::Result;
@@ -29,8 +29,8 @@ pub enum Arguments {
 const ONE: Arguments = Listed(1, 1);
 const TWO: Arguments = Listed(2, 2);
 const ANY: Arguments = Listed(0, usize::MAX);
-const TRIMMED: Arguments = Named(&["input", "chars"], 1);
-const REPLACED: Arguments = Named(&["input", "find", "replacement"], 3);
+const TRIM_ARGUMENTS: Arguments = Named(&["input", "chars"], 1);
+const REPLACE_ARGUMENTS: Arguments = Named(&["input", "find", "replacement"], 3);
 
 /// The name, the form of arguments and the function of each operator. In the closures, `a` are the arguments and `c` the context.
 #[rustfmt::skip]
@@ -57,26 +57,26 @@ pub static OPERATORS: &[(&str, Arguments, Function)] = &[
     ("$trunc", Listed(1, 2), |a, _| unless_null(a, |a| numbers::round(a, Rounding::ToZero))),
     // A double has 53 significant bits.
     ("$rand", Named(&[], 0), |_, c| Ok(((c.random()? >> 11) as f64 / (1_u64 << 53) as f64).into())),
-    ("$sum", ANY, |a, c| of_arguments(Method::Sum, a, c)),
-    ("$avg", ANY, |a, c| of_arguments(Method::Average, a, c)),
-    ("$min", ANY, |a, c| of_arguments(Method::Min, a, c)),
-    ("$max", ANY, |a, c| of_arguments(Method::Max, a, c)),
-    ("$mergeObjects", ANY, |a, c| of_arguments(Method::Merge, a, c)),
+    ("$sum", ANY, |a, c| accumulate(Method::Sum, a, c)),
+    ("$avg", ANY, |a, c| accumulate(Method::Average, a, c)),
+    ("$min", ANY, |a, c| accumulate(Method::Min, a, c)),
+    ("$max", ANY, |a, c| accumulate(Method::Max, a, c)),
+    ("$mergeObjects", ANY, |a, c| accumulate(Method::Merge, a, c)),
 
     ("$concat", ANY, |a, _| unless_null(a, strings::concat)),
-    ("$toLower", ONE, |a, _| Ok(strings::coerced(&a[0])?.to_ascii_lowercase().as_str().into())),
-    ("$toUpper", ONE, |a, _| Ok(strings::coerced(&a[0])?.to_ascii_uppercase().as_str().into())),
+    ("$toLower", ONE, |a, _| Ok(strings::coerce_to_string(&a[0])?.to_ascii_lowercase().as_str().into())),
+    ("$toUpper", ONE, |a, _| Ok(strings::coerce_to_string(&a[0])?.to_ascii_uppercase().as_str().into())),
     ("$strLenBytes", ONE, |a, _| Ok((a[0].text()?.len() as i32).into())),
     ("$strLenCP", ONE, |a, _| Ok((a[0].text()?.chars().count() as i32).into())),
     ("$substr", Listed(3, 3), |a, _| strings::substring_by_bytes(a)),
     ("$substrBytes", Listed(3, 3), |a, _| strings::substring_by_bytes(a)),
     ("$substrCP", Listed(3, 3), |a, _| strings::substring_by_characters(a)),
     ("$split", TWO, |a, _| unless_null(a, strings::split)),
-    ("$trim", TRIMMED, |a, _| strings::trim(a, true, true)),
-    ("$ltrim", TRIMMED, |a, _| strings::trim(a, true, false)),
-    ("$rtrim", TRIMMED, |a, _| strings::trim(a, false, true)),
-    ("$replaceOne", REPLACED, |a, _| unless_null(a, |a| strings::replace(a, 1))),
-    ("$replaceAll", REPLACED, |a, _| unless_null(a, |a| strings::replace(a, usize::MAX))),
+    ("$trim", TRIM_ARGUMENTS, |a, _| strings::trim(a, strings::Ends::Both)),
+    ("$ltrim", TRIM_ARGUMENTS, |a, _| strings::trim(a, strings::Ends::Start)),
+    ("$rtrim", TRIM_ARGUMENTS, |a, _| strings::trim(a, strings::Ends::End)),
+    ("$replaceOne", REPLACE_ARGUMENTS, |a, _| unless_null(a, |a| strings::replace(a, 1))),
+    ("$replaceAll", REPLACE_ARGUMENTS, |a, _| unless_null(a, |a| strings::replace(a, usize::MAX))),
 
     ("$size", ONE, |a, _| Ok((a[0].items()?.len() as i32).into())),
     ("$arrayElemAt", TWO, |a, _| unless_null(a, |a| arrays::item(&a[0], a[1].small_integer()?))),
@@ -93,7 +93,7 @@ pub static OPERATORS: &[(&str, Arguments, Function)] = &[
     ("$setIntersection", ANY, |a, c| unless_null(a, |a| arrays::intersection(a, c))),
     ("$setDifference", TWO, |a, c| unless_null(a, |a| Value::array(arrays::difference(a, c)?))),
     ("$setIsSubset", TWO, |a, c| Ok(arrays::difference(a, c)?.is_empty().into())),
-    ("$objectToArray", ONE, |a, _| unless_null(a, arrays::of_document)),
+    ("$objectToArray", ONE, |a, _| unless_null(a, arrays::from_document)),
     ("$arrayToObject", ONE, |a, _| unless_null(a, arrays::to_document)),
     ("$bsonSize", ONE, |a, _| unless_null(a, |a| a[0].fields().map(|_| (a[0].bytes.len() as i32).into()))),
 

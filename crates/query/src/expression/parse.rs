@@ -5,11 +5,11 @@ use headwater_oplog::raw::{self, Element, kind};
 
 use super::Expression;
 use super::operators::{Arguments, OPERATORS};
-use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
+use crate::error::{ON_A_SERVER, Result, check_limit, invalid, quoted, unsupported};
 use crate::owned::Value;
 use crate::pattern::Pattern;
-use crate::value::{self, document_of, list, members, needs};
-use crate::{Context, path};
+use crate::value::{self, argument_error, document_argument, list, members};
+use crate::{Context, QueryError, path};
 
 impl Expression {
     pub fn parse(expression: Element<'_>, context: &Context) -> Result<Expression> {
@@ -21,7 +21,7 @@ impl Expression {
 pub struct Parser<'a> {
     context: &'a Context,
     /// The names of the variables that a scope will have at the current point of the expression.
-    bound: Vec<Vec<u8>>,
+    variable_names: Vec<Vec<u8>>,
     patterns: usize,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Parser<'a> {
     pub fn new(context: &'a Context) -> Self {
         Parser {
             context,
-            bound: vec![b"ROOT".to_vec()],
+            variable_names: vec![b"ROOT".to_vec()],
             patterns: 0,
         }
     }
@@ -45,7 +45,9 @@ impl<'a> Parser<'a> {
                 Box::new(Expression::Variable(0)),
                 path::parse_strictly(path)?,
             )),
-            (kind::ARRAY, _) => self.listed(expression, 0, usize::MAX).map(Expression::Array),
+            (kind::ARRAY, _) => self
+                .positional_arguments(expression, 0, usize::MAX)
+                .map(Expression::Array),
             (kind::DOCUMENT, _) => match members(expression.value)?[..] {
                 [operator] if operator.name.starts_with(b"$") => self.operator(operator),
                 ref fields => {
@@ -60,7 +62,10 @@ impl<'a> Parser<'a> {
     }
 
     fn variable(&self, name: &str) -> Result<Expression> {
-        let index = self.bound.iter().rposition(|bound| bound == name.as_bytes());
+        let index = self
+            .variable_names
+            .iter()
+            .rposition(|defined| defined == name.as_bytes());
         match (index, self.context.variables.get(name.as_bytes()), name) {
             (Some(index), ..) => Ok(Expression::Variable(index)),
             (_, Some(value), _) => Ok(Expression::Constant(value.clone())),
@@ -76,36 +81,38 @@ impl<'a> Parser<'a> {
         let otherwise = || Expression::Constant(true.into());
         match operator.name {
             b"$literal" | b"$const" => Ok(Expression::Constant(operator.into())),
-            b"$and" => self.listed(operator, 0, usize::MAX).map(Expression::And),
-            b"$or" => self.listed(operator, 0, usize::MAX).map(Expression::Or),
-            b"$ifNull" => self.listed(operator, 2, usize::MAX).map(Expression::IfNull),
+            b"$and" => self.positional_arguments(operator, 0, usize::MAX).map(Expression::And),
+            b"$or" => self.positional_arguments(operator, 0, usize::MAX).map(Expression::Or),
+            b"$ifNull" => self
+                .positional_arguments(operator, 2, usize::MAX)
+                .map(Expression::IfNull),
             b"$cond" => {
                 let [condition, then, other] = match list(operator).as_deref() {
                     Ok(&[condition, then, other]) => [condition, then, other].map(Some),
-                    _ => named(operator, ["if", "then", "else"], 3)?,
+                    _ => named_arguments(operator, ["if", "then", "else"], 3)?,
                 };
                 Ok(Expression::Switch(vec![
-                    (self.optional(condition)?, self.optional(then)?),
-                    (otherwise(), self.optional(other)?),
+                    (self.argument(condition)?, self.argument(then)?),
+                    (otherwise(), self.argument(other)?),
                 ]))
             }
             b"$switch" => {
-                let [listed, default] = named(operator, ["branches", "default"], 1)?;
+                let [branch_list, default] = named_arguments(operator, ["branches", "default"], 1)?;
                 let mut branches = Vec::new();
-                for branch in listed.map_or(Ok(Vec::new()), list)? {
+                for branch in branch_list.map_or(Ok(Vec::new()), list)? {
                     let branch = Element {
                         name: b"a branch of $switch",
                         ..branch
                     };
-                    let [case, then] = named(branch, ["case", "then"], 2)?;
-                    branches.push((self.optional(case)?, self.optional(then)?));
+                    let [case, then] = named_arguments(branch, ["case", "then"], 2)?;
+                    branches.push((self.argument(case)?, self.argument(then)?));
                 }
                 if default.is_some() {
-                    branches.push((otherwise(), self.optional(default)?));
+                    branches.push((otherwise(), self.argument(default)?));
                 }
                 Ok(Expression::Switch(branches))
             }
-            b"$let" | b"$map" | b"$filter" | b"$reduce" => self.binder(operator),
+            b"$let" | b"$map" | b"$filter" | b"$reduce" => self.binding_operator(operator),
             b"$regexMatch" => self.regex_match(operator),
             // Drawing a number rejects `$rand` at once in a context without random numbers.
             b"$rand" => self.context.random().and_then(|_| self.call(operator)),
@@ -114,42 +121,42 @@ impl<'a> Parser<'a> {
     }
 
     /// An operator that binds variables.
-    fn binder(&mut self, operator: Element<'_>) -> Result<Expression> {
+    fn binding_operator(&mut self, operator: Element<'_>) -> Result<Expression> {
         let item_name =
             |name: Option<Element<'_>>| variable_name(name.map_or(b"this", |name| name.text().unwrap_or_default()));
         match operator.name {
             b"$let" => {
-                let [variables, body] = named(operator, ["vars", "in"], 2)?;
+                let [variables, body] = named_arguments(operator, ["vars", "in"], 2)?;
                 let mut names = Vec::new();
                 let mut values = Vec::new();
-                for variable in members(variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_of)?)? {
+                for variable in members(variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_argument)?)? {
                     names.push(variable_name(variable.name)?);
                     values.push(self.expression(variable)?);
                 }
                 Ok(Expression::Let(values, Box::new(self.body(names, body)?)))
             }
             b"$map" => {
-                let [input, body, name] = named(operator, ["input", "in", "as"], 2)?;
+                let [input, body, name] = named_arguments(operator, ["input", "in", "as"], 2)?;
                 Ok(Expression::Map(Box::new([
-                    self.optional(input)?,
+                    self.argument(input)?,
                     self.body(vec![item_name(name)?], body)?,
                 ])))
             }
             b"$filter" => {
-                let [input, body, name, limit] = named(operator, ["input", "cond", "as", "limit"], 2)?;
+                let [input, body, name, limit] = named_arguments(operator, ["input", "cond", "as", "limit"], 2)?;
                 let body = self.body(vec![item_name(name)?], body)?;
                 Ok(Expression::Filter(Box::new([
-                    self.optional(input)?,
-                    self.optional(limit)?,
+                    self.argument(input)?,
+                    self.argument(limit)?,
                     body,
                 ])))
             }
             _ => {
-                let [input, initial, body] = named(operator, ["input", "initialValue", "in"], 3)?;
+                let [input, initial, body] = named_arguments(operator, ["input", "initialValue", "in"], 3)?;
                 let body = self.body(vec![b"value".to_vec(), b"this".to_vec()], body)?;
                 Ok(Expression::Reduce(Box::new([
-                    self.optional(input)?,
-                    self.optional(initial)?,
+                    self.argument(input)?,
+                    self.argument(initial)?,
                     body,
                 ])))
             }
@@ -157,9 +164,9 @@ impl<'a> Parser<'a> {
     }
 
     fn regex_match(&mut self, operator: Element<'_>) -> Result<Expression> {
-        let [input, regex, options] = named(operator, ["input", "regex", "options"], 2)?;
+        let [input, regex, options] = named_arguments(operator, ["input", "regex", "options"], 2)?;
         let (Expression::Constant(regex), Expression::Constant(options)) =
-            (self.optional(regex)?, self.optional(options)?)
+            (self.argument(regex)?, self.argument(options)?)
         else {
             return Err(unsupported(
                 "a computed pattern in $regexMatch",
@@ -168,14 +175,14 @@ impl<'a> Parser<'a> {
         };
 
         self.patterns += 1;
-        at_most(self.patterns, limits::FILTER_MAX_PATTERNS, "regular expressions")?;
+        check_limit(self.patterns, limits::FILTER_MAX_PATTERNS, "regular expressions")?;
 
         let options = if options.is_nullish() { "" } else { options.text()? };
         let pattern = match value::regex(regex.element()) {
             Some((source, flags)) => Pattern::compile(source, &[flags, options.as_bytes()].concat())?,
             None => Pattern::compile(regex.text()?.as_bytes(), options.as_bytes())?,
         };
-        Ok(Expression::Matches(Box::new(self.optional(input)?), Box::new(pattern)))
+        Ok(Expression::Matches(Box::new(self.argument(input)?), Box::new(pattern)))
     }
 
     fn call(&mut self, operator: Element<'_>) -> Result<Expression> {
@@ -188,24 +195,25 @@ impl<'a> Parser<'a> {
         };
 
         let arguments = match *arguments {
-            Arguments::Listed(least, most) => self.listed(operator, least, most)?,
-            Arguments::Named(names, required) => self.by_name(operator, names, required)?,
+            Arguments::Listed(least, most) => self.positional_arguments(operator, least, most)?,
+            Arguments::Named(names, required) => self.arguments_by_name(operator, names, required)?,
             Arguments::Date if operator.kind == kind::DOCUMENT && !value::is_operator(operator) => {
-                self.by_name(operator, &["date", "timezone"], 1)?
+                self.arguments_by_name(operator, &["date", "timezone"], 1)?
             }
-            Arguments::Date => self.listed(operator, 1, 1)?,
+            Arguments::Date => self.positional_arguments(operator, 1, 1)?,
         };
         Ok(Expression::Call(name, *function, arguments))
     }
 
-    fn by_name(&mut self, operator: Element<'_>, names: &[&str], required: usize) -> Result<Vec<Expression>> {
+    fn arguments_by_name(&mut self, operator: Element<'_>, names: &[&str], required: usize) -> Result<Vec<Expression>> {
         let mut found = vec![None; names.len()];
-        fill(&mut found, operator, names, required)?;
+        find_arguments(&mut found, operator, names, required)?;
 
-        // Functions take a missing value for an option that is left out. One that is given and missing means null.
+        // For a function, the missing value means that an option was left out. So an option that is given, but evaluates to
+        // the missing value, is passed as null.
         let mut arguments = Vec::new();
         for (argument, name) in found.into_iter().zip(names) {
-            let expression = self.optional(argument)?;
+            let expression = self.argument(argument)?;
             arguments.push(if argument.is_none() {
                 expression
             } else if name.starts_with("on") {
@@ -219,11 +227,17 @@ impl<'a> Parser<'a> {
     }
 
     /// The arguments in an array, or a single one without it.
-    fn listed(&mut self, operator: Element<'_>, least: usize, most: usize) -> Result<Vec<Expression>> {
+    fn positional_arguments(&mut self, operator: Element<'_>, least: usize, most: usize) -> Result<Vec<Expression>> {
         let arguments = operator.array().map_or(Ok(vec![operator]), members)?;
         match arguments.len() {
-            count if count < least => Err(needs(operator, &format!("{least} or more arguments, not {count}"))),
-            count if count > most => Err(needs(operator, &format!("{most} or fewer arguments, not {count}"))),
+            count if count < least => Err(argument_error(
+                operator,
+                &format!("{least} or more arguments, not {count}"),
+            )),
+            count if count > most => Err(argument_error(
+                operator,
+                &format!("{most} or fewer arguments, not {count}"),
+            )),
             _ => arguments
                 .into_iter()
                 .map(|argument| self.expression(argument))
@@ -232,7 +246,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses an argument; one that is left out becomes the missing value.
-    fn optional(&mut self, argument: Option<Element<'_>>) -> Result<Expression> {
+    fn argument(&mut self, argument: Option<Element<'_>>) -> Result<Expression> {
         argument.map_or(Ok(Expression::Constant(Value::missing())), |argument| {
             self.expression(argument)
         })
@@ -240,27 +254,43 @@ impl<'a> Parser<'a> {
 
     /// Parses an expression in which further `variables` are bound.
     fn body(&mut self, variables: Vec<Vec<u8>>, body: Option<Element<'_>>) -> Result<Expression> {
-        let outer = self.bound.len();
-        self.bound.extend(variables);
-        let body = self.optional(body);
-        self.bound.truncate(outer);
+        let outer = self.variable_names.len();
+        self.variable_names.extend(variables);
+        let body = self.argument(body);
+        self.variable_names.truncate(outer);
         body
     }
 }
 
+/// The argument of a stage that takes exactly one, such as `size` in `{$sample: {size: 3}}`.
+pub fn only_argument<'a>(stage: Element<'a>, name: &str) -> Result<Element<'a>> {
+    let [argument] = named_arguments(stage, [name], 0)?;
+    argument.ok_or_else(|| missing_argument(stage, name))
+}
+
+fn missing_argument(operator: Element<'_>, name: &str) -> QueryError {
+    argument_error(operator, &format!("the field {name:?}"))
+}
+
 /// The arguments of an operator or stage by their names, of which the first `required` must be there.
-pub fn named<'a, const N: usize>(
+pub fn named_arguments<'a, const N: usize>(
     operator: Element<'a>,
     names: [&str; N],
     required: usize,
 ) -> Result<[Option<Element<'a>>; N]> {
     let mut found = [None; N];
-    fill(&mut found, operator, &names, required)?;
+    find_arguments(&mut found, operator, &names, required)?;
     Ok(found)
 }
 
-fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&str], required: usize) -> Result<()> {
-    for argument in members(document_of(operator)?)? {
+/// Sets `found[i]` to the argument called `names[i]`. Fails for any other argument, or if one of the first `required` is absent.
+fn find_arguments<'a>(
+    found: &mut [Option<Element<'a>>],
+    operator: Element<'a>,
+    names: &[&str],
+    required: usize,
+) -> Result<()> {
+    for argument in members(document_argument(operator)?)? {
         let Some(index) = names.iter().position(|name| name.as_bytes() == argument.name) else {
             // Later servers have more options, so an unknown one need not be a mistake.
             let what = format!(
@@ -274,7 +304,7 @@ fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&
     }
 
     match found[..required].iter().position(Option::is_none) {
-        Some(index) => Err(needs(operator, &format!("the field {:?}", names[index]))),
+        Some(index) => Err(missing_argument(operator, names[index])),
         None => Ok(()),
     }
 }

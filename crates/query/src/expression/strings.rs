@@ -6,7 +6,7 @@ use headwater_model::limits;
 use headwater_oplog::raw::kind;
 
 use super::convert;
-use crate::error::{ON_A_SERVER, Result, at_most, invalid, unsupported};
+use crate::error::{ON_A_SERVER, Result, check_limit, invalid, unsupported};
 use crate::owned::Value;
 use crate::value;
 
@@ -14,7 +14,7 @@ use crate::value;
 const SPACES: &str = "\0 \t\n\u{b}\u{c}\r\u{a0}\u{1680}\u{2000}\u{2001}\u{2002}\u{2003}\u{2004}\u{2005}\u{2006}\u{2007}\u{2008}\u{2009}\u{200a}";
 
 /// The text of a value for the older operators, which also take null, numbers and dates.
-pub fn coerced(value: &Value) -> Result<String> {
+pub fn coerce_to_string(value: &Value) -> Result<String> {
     match value.kind {
         _ if value.is_nullish() => Ok(String::new()),
         kind::INT32 | kind::INT64 | kind::DECIMAL128 | kind::DATE => {
@@ -34,9 +34,9 @@ pub fn concat(parts: &[Value]) -> Result<Value> {
 }
 
 pub fn substring_by_bytes(arguments: &[Value]) -> Result<Value> {
-    let text = coerced(&arguments[0])?;
-    let number = |value: &Value| value::truncated(value.element()).ok_or_else(|| value.is_not("a 64-bit number"));
-    let start = natural(number(&arguments[1])?)?.min(text.len());
+    let text = coerce_to_string(&arguments[0])?;
+    let number = |value: &Value| value::truncated(value.element()).ok_or_else(|| value.type_error("a 64-bit number"));
+    let start = non_negative(number(&arguments[1])?)?.min(text.len());
     // A negative count means all that follows.
     let count = usize::try_from(number(&arguments[2])?).unwrap_or(usize::MAX);
 
@@ -46,18 +46,22 @@ pub fn substring_by_bytes(arguments: &[Value]) -> Result<Value> {
 }
 
 pub fn substring_by_characters(arguments: &[Value]) -> Result<Value> {
-    let start = natural(arguments[1].small_integer()?)?;
-    let count = natural(arguments[2].small_integer()?)?;
-    let part: String = coerced(&arguments[0])?.chars().skip(start).take(count).collect();
+    let start = non_negative(arguments[1].small_integer()?)?;
+    let count = non_negative(arguments[2].small_integer()?)?;
+    let part: String = coerce_to_string(&arguments[0])?
+        .chars()
+        .skip(start)
+        .take(count)
+        .collect();
     Ok(part.as_str().into())
 }
 
-fn natural(number: i64) -> Result<usize> {
+fn non_negative(number: i64) -> Result<usize> {
     usize::try_from(number).map_err(|_| invalid(format!("{number} is negative")))
 }
 
 /// The text to search for. MongoDB 8.3 also takes a pattern.
-fn searched(value: &Value) -> Result<&str> {
+fn search_text(value: &Value) -> Result<&str> {
     match value.kind {
         kind::REGEX => Err(unsupported(
             "a regular expression in $split, $replaceOne or $replaceAll",
@@ -68,29 +72,45 @@ fn searched(value: &Value) -> Result<&str> {
 }
 
 pub fn split(pair: &[Value]) -> Result<Value> {
-    match searched(&pair[1])? {
+    match search_text(&pair[1])? {
         "" => Err(invalid("the separator is empty")),
         separator => Value::array(pair[0].text()?.split(separator).map(Value::from)),
     }
 }
 
-pub fn trim(pair: &[Value], at_start: bool, at_end: bool) -> Result<Value> {
+/// The ends of a text that are trimmed.
+#[derive(Clone, Copy)]
+pub enum Ends {
+    Start,
+    End,
+    Both,
+}
+
+/// `$trim`, `$ltrim` and `$rtrim`, whose arguments are the text and the characters to remove.
+pub fn trim(pair: &[Value], ends: Ends) -> Result<Value> {
     if pair.iter().any(|value| value.kind == kind::NULL) {
         return Ok(Value::null());
     }
 
     let characters = if pair[1].is_missing() { SPACES } else { pair[1].text()? };
     let removed: BTreeSet<char> = characters.chars().collect();
-    let text = pair[0].text()?.trim_start_matches(|c| at_start && removed.contains(&c));
-    Ok(text.trim_end_matches(|c| at_end && removed.contains(&c)).into())
+    let is_removed = |character: char| removed.contains(&character);
+
+    let text = pair[0].text()?;
+    let trimmed = match ends {
+        Ends::Start => text.trim_start_matches(is_removed),
+        Ends::End => text.trim_end_matches(is_removed),
+        Ends::Both => text.trim_matches(is_removed),
+    };
+    Ok(trimmed.into())
 }
 
 pub fn replace(arguments: &[Value], max_count: usize) -> Result<Value> {
     let text = arguments[0].text()?;
-    let old = searched(&arguments[1])?;
+    let old = search_text(&arguments[1])?;
     let new = arguments[2].text()?;
 
     let added = text.matches(old).take(max_count).count().saturating_mul(new.len());
-    at_most(added, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
+    check_limit(added, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
     Ok(text.replacen(old, new, max_count).as_str().into())
 }

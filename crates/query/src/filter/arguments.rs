@@ -4,12 +4,12 @@ use headwater_model::limits;
 use headwater_oplog::raw::{Element, kind};
 
 use super::predicate::{Bits, Predicate, bit};
-use crate::error::{Result, at_most};
-use crate::value::{self, TYPES, list, needs};
+use crate::error::{Result, check_limit};
+use crate::value::{self, TYPES, argument_error, list};
 
 pub fn types(operator: Element<'_>) -> Result<Predicate> {
     let invalid_type = || {
-        needs(
+        argument_error(
             operator,
             &format!("one or more of: number, {}", TYPES.map(|(name, _)| name).join(", ")),
         )
@@ -37,20 +37,23 @@ pub fn modulo(operator: Element<'_>) -> Result<Predicate> {
     let numbers: Vec<_> = list(operator)?.into_iter().map(value::truncated).collect();
     match numbers[..] {
         [Some(divisor), Some(remainder)] if divisor != 0 => Ok(Predicate::Modulo { divisor, remainder }),
-        _ => Err(needs(operator, "[divisor, remainder] with a divisor other than 0")),
+        _ => Err(argument_error(
+            operator,
+            "[divisor, remainder] with a divisor other than 0",
+        )),
     }
 }
 
 pub fn size(operator: Element<'_>) -> Result<Predicate> {
-    natural(operator)
+    non_negative_int32(operator)
         .map(Predicate::Size)
-        .ok_or_else(|| needs(operator, "a 32-bit integer that is not negative"))
+        .ok_or_else(|| argument_error(operator, "a 32-bit integer that is not negative"))
 }
 
 pub fn bits(operator: Element<'_>) -> Result<Bits> {
     // One position more than the limit is enough to reject a mask.
     let limit = limits::FILTER_MAX_CONDITIONS;
-    let of_mask = |mask: &[u8]| {
+    let set_positions = |mask: &[u8]| {
         (0..mask.len() * 8)
             .filter(|at| bit(mask, *at) == Some(true))
             .take(limit + 1)
@@ -58,15 +61,15 @@ pub fn bits(operator: Element<'_>) -> Result<Bits> {
     };
 
     let positions: Option<Vec<usize>> = match operator.kind {
-        kind::ARRAY => list(operator)?.into_iter().map(natural).collect(),
-        kind::BINARY => value::binary(operator).map(of_mask),
+        kind::ARRAY => list(operator)?.into_iter().map(non_negative_int32).collect(),
+        kind::BINARY => value::binary(operator).map(set_positions),
         _ => value::integer(operator)
             .filter(|mask| *mask >= 0)
-            .map(|mask| of_mask(&mask.to_le_bytes())),
+            .map(|mask| set_positions(&mask.to_le_bytes())),
     };
     let positions =
-        positions.ok_or_else(|| needs(operator, "a mask or an array of positions, none of them negative"))?;
-    at_most(positions.len(), limit, "bits in a mask")?;
+        positions.ok_or_else(|| argument_error(operator, "a mask or an array of positions, none of them negative"))?;
+    check_limit(positions.len(), limit, "bits in a mask")?;
 
     Ok(Bits {
         positions,
@@ -75,6 +78,6 @@ pub fn bits(operator: Element<'_>) -> Result<Bits> {
     })
 }
 
-fn natural(number: Element<'_>) -> Option<usize> {
+fn non_negative_int32(number: Element<'_>) -> Option<usize> {
     i32::try_from(value::integer(number)?).ok()?.try_into().ok()
 }

@@ -9,10 +9,10 @@ use super::arguments;
 use super::predicate::{Comparison, Predicate, Set};
 use super::{Clause, Condition, ElementMatch};
 use crate::collation::Bounds;
-use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
+use crate::error::{ON_A_SERVER, Result, check_limit, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
 use crate::pattern::Pattern;
-use crate::value::{self, list, members, needs};
+use crate::value::{self, argument_error, list, members};
 use crate::{Context, QueryError, expression};
 
 /// The supported operators that stand in the place of a field.
@@ -66,12 +66,12 @@ impl<'a> Parser<'a> {
                 },
                 b"$comment" => continue,
                 b"$alwaysTrue" | b"$alwaysFalse" if value::integer(field) != Some(1) => {
-                    return Err(needs(field, "the value 1"));
+                    return Err(argument_error(field, "the value 1"));
                 }
                 b"$alwaysTrue" => continue,
                 b"$alwaysFalse" => Clause::Or(Vec::new()),
                 name if name.starts_with(b"$") && !DBREF_FIELDS.contains(&name) => {
-                    return Err(unknown(
+                    return Err(unknown_operator(
                         name,
                         "a document: write {field: {$operator: value}}, $and, $or or $nor",
                     ));
@@ -86,9 +86,9 @@ impl<'a> Parser<'a> {
     fn clauses(&mut self, operator: Element<'_>) -> Result<Vec<Clause>> {
         let filters = list(operator)?;
         if filters.is_empty() || filters.iter().any(|filter| filter.kind != kind::DOCUMENT) {
-            return Err(needs(operator, "an array of one or more filters"));
+            return Err(argument_error(operator, "an array of one or more filters"));
         }
-        self.count(filters.len())?;
+        self.count_conditions(filters.len())?;
         filters.iter().map(|filter| self.clause(filter.value)).collect()
     }
 
@@ -100,7 +100,7 @@ impl<'a> Parser<'a> {
         for operator in members(operators)? {
             conditions.push(match operator.name {
                 b"$options" if regex.is_some() => continue,
-                b"$options" => return Err(needs(operator, "a $regex beside it")),
+                b"$options" => return Err(argument_error(operator, "a $regex beside it")),
                 b"$regex" => self.regex(operator, options)?,
                 _ => self.operator(operator)?,
             });
@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
 
     fn operator(&mut self, operator: Element<'_>) -> Result<Condition> {
         match operator.name {
-            b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" if operator.kind == kind::REGEX => Err(needs(
+            b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" if operator.kind == kind::REGEX => Err(argument_error(
                 operator,
                 "a value that is not a regular expression; $not negates one",
             )),
@@ -124,7 +124,10 @@ impl<'a> Parser<'a> {
             b"$not" => match operator.kind {
                 kind::REGEX => self.one_of(&[operator]).map(Condition::negated),
                 _ if first_field(operator).is_some() => self.operators(operator.value).map(Condition::negated),
-                _ => Err(needs(operator, "a regular expression or a document of operators")),
+                _ => Err(argument_error(
+                    operator,
+                    "a regular expression or a document of operators",
+                )),
             },
             b"$exists" if value::is_truthy(operator) => self.condition(Predicate::Exists),
             b"$exists" => self.condition(Predicate::Exists).map(Condition::negated),
@@ -133,22 +136,25 @@ impl<'a> Parser<'a> {
             b"$size" => self.condition(arguments::size(operator)?),
             b"$bitsAllSet" | b"$bitsAllClear" | b"$bitsAnySet" | b"$bitsAnyClear" => {
                 let bits = arguments::bits(operator)?;
-                self.count(bits.positions.len())?;
+                self.count_conditions(bits.positions.len())?;
                 self.condition(Predicate::Bits(bits))
             }
             b"$elemMatch" => {
                 let element = self.element_match(operator)?;
                 self.condition(Predicate::Element(Box::new(element)))
             }
-            name => Err(unknown(
+            name => Err(unknown_operator(
                 name,
                 "a field: docs/reference/query-language.md lists the operators",
             )),
         }
     }
 
+    /// Parses `$elemMatch`, which has either operators for the element (`{$gt: 1}`) or a filter for its fields (`{a: 1}`).
     pub fn element_match(&mut self, operator: Element<'_>) -> Result<ElementMatch> {
-        let argument = operator.document().ok_or_else(|| needs(operator, "a document"))?;
+        let argument = operator
+            .document()
+            .ok_or_else(|| argument_error(operator, "a document"))?;
         let is_reference = members(argument)?
             .iter()
             .any(|field| DBREF_FIELDS.contains(&field.name));
@@ -165,6 +171,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses `$all`, whose members are either all `$elemMatch` or all values. An empty list matches nothing.
     fn all_of(&mut self, operator: Element<'_>) -> Result<Condition> {
         let element_match = |member| first_field(member).filter(|first| first.name == b"$elemMatch");
         let element_matches: Option<Vec<_>> = list(operator)?.into_iter().map(element_match).collect();
@@ -179,6 +186,7 @@ impl<'a> Parser<'a> {
         conditions.map(Condition::And)
     }
 
+    /// The condition that a field equals one of the values, or matches one of the regular expressions among them.
     fn one_of(&mut self, values: &[Element<'_>]) -> Result<Condition> {
         let mut set = Set::new(self.null_matches_undefined());
         for &value in values {
@@ -209,7 +217,7 @@ impl<'a> Parser<'a> {
     }
 
     fn null_matches_undefined(&self) -> bool {
-        !self.context.is_since(8, 0)
+        !self.context.is_version_at_least(8, 0)
     }
 
     fn operand(&self, value: Element<'_>) -> Result<Bounds> {
@@ -223,12 +231,12 @@ impl<'a> Parser<'a> {
 
     fn regex(&mut self, regex: Element<'_>, options: Option<Element<'_>>) -> Result<Condition> {
         let given = value::regex(regex).or(regex.text().map(|source| (source, &[][..])));
-        let (source, mut flags) = given.ok_or_else(|| needs(regex, "a string or a regular expression"))?;
+        let (source, mut flags) = given.ok_or_else(|| argument_error(regex, "a string or a regular expression"))?;
         if let Some(options) = options {
             if !flags.is_empty() {
                 return Err(invalid("both $regex and $options have flags: keep one of them"));
             }
-            flags = options.text().ok_or_else(|| needs(options, "a string"))?;
+            flags = options.text().ok_or_else(|| argument_error(options, "a string"))?;
         }
 
         let mut set = Set::default();
@@ -238,7 +246,7 @@ impl<'a> Parser<'a> {
 
     fn pattern(&mut self, source: &[u8], flags: &[u8]) -> Result<Pattern> {
         self.patterns += 1;
-        at_most(
+        check_limit(
             self.patterns,
             limits::FILTER_MAX_PATTERNS,
             "regular expressions in the query",
@@ -247,13 +255,13 @@ impl<'a> Parser<'a> {
     }
 
     fn condition(&mut self, predicate: Predicate) -> Result<Condition> {
-        self.count(1)?;
+        self.count_conditions(1)?;
         Ok(Condition::Is(predicate))
     }
 
-    fn count(&mut self, conditions: usize) -> Result<()> {
+    fn count_conditions(&mut self, conditions: usize) -> Result<()> {
         self.conditions += conditions;
-        at_most(
+        check_limit(
             self.conditions,
             limits::FILTER_MAX_CONDITIONS,
             "conditions in the query",
@@ -265,7 +273,10 @@ impl<'a> Parser<'a> {
 fn values(operator: Element<'_>) -> Result<Vec<Element<'_>>> {
     let values = list(operator)?;
     if value::any(values.iter().copied(), has_operators)? {
-        return Err(needs(operator, "an array of values, without operators among them"));
+        return Err(argument_error(
+            operator,
+            "an array of values, without operators among them",
+        ));
     }
     Ok(values)
 }
@@ -285,7 +296,7 @@ fn has_operators(value: Element<'_>) -> Result<bool> {
     Ok(!is_dbref)
 }
 
-fn unknown(name: &[u8], subject_and_advice: &str) -> QueryError {
+fn unknown_operator(name: &[u8], subject_and_advice: &str) -> QueryError {
     match UNSUPPORTED.iter().find(|known| known.as_bytes() == name) {
         Some(name) => unsupported(format!("the operator {name}"), ON_A_SERVER),
         None => invalid(format!("{} is not an operator for {subject_and_advice}", quoted(name))),

@@ -1,4 +1,6 @@
 //! What the operators mean for one value.
+//!
+//! A *class* is a group of BSON types that compare with each other, such as all numbers.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -91,14 +93,15 @@ impl Set {
         }
     }
 
+    /// Whether a member has this key. Fails if that depends on a key of which only bounds are known.
     fn has_key(&self, key: &Bounds) -> Result<bool> {
-        let nearest = self.keys.range(&key.low..=key.high()).next();
-        if nearest.is_some() && key.inexact.is_none() {
+        let candidate = self.keys.range(&key.low..=key.high()).next();
+        if candidate.is_some() && key.inexact.is_none() {
             return Ok(true);
         }
 
-        let nearest = nearest.cloned().map(|low| Bounds { low, inexact: None });
-        any(nearest.iter().chain(&self.inexact), |member| {
+        let candidate = candidate.cloned().map(|low| Bounds { low, inexact: None });
+        any(candidate.iter().chain(&self.inexact), |member| {
             Ok(key.compare(member)?.is_eq())
         })
     }
@@ -134,9 +137,10 @@ pub struct Comparison {
 impl Comparison {
     fn holds(&self, value: Element<'_>, collation: &Collation) -> Result<bool> {
         if class(value.kind) != class(self.kind) {
-            return Ok(
-                (self.kind != kind::NULL || self.null_matches_undefined) && self.holds_for_other_class(value.kind)
-            );
+            if self.kind == kind::NULL && !self.null_matches_undefined {
+                return Ok(false);
+            }
+            return Ok(self.holds_for_other_class(value.kind));
         }
 
         Ok(match collation.bounds(value)?.compare(&self.key)? {
@@ -160,7 +164,9 @@ impl Comparison {
 #[derive(Clone, Debug)]
 pub struct Bits {
     pub positions: Vec<usize>,
+    /// Whether every position must match, and not just one.
     pub all: bool,
+    /// The value that a bit must have to match.
     pub set: bool,
 }
 

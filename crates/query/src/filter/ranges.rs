@@ -26,7 +26,7 @@ impl KeyRange {
 
     /// Whether a key is in the range.
     pub fn contains(&self, key: &DocumentKey) -> bool {
-        self.from.as_ref() <= Some(key) && self.reaches(Some(key))
+        self.from.as_ref().is_none_or(|from| from <= key) && self.reaches(Some(key))
     }
 
     /// Whether the range ends at or after a lower bound.
@@ -35,7 +35,11 @@ impl KeyRange {
     }
 
     fn ends_before(&self, other: &KeyRange) -> bool {
-        (self.to.is_none(), &self.to) < (other.to.is_none(), &other.to)
+        match (&self.to, &other.to) {
+            (Some(end), Some(other_end)) => end < other_end,
+            (Some(_), None) => true,
+            (None, _) => false,
+        }
     }
 }
 
@@ -53,6 +57,7 @@ fn of_condition(condition: &Condition, collation: &Collation) -> Vec<KeyRange> {
     match condition {
         Condition::And(conditions) => intersection(conditions.iter().map(|inner| of_condition(inner, collation))),
         Condition::Is(Predicate::In(set)) => {
+            // A regular expression can match any string.
             let texts = set.patterns.first().map(|_| of_class(class(kind::STRING)));
             let keys = set.keys.iter().chain(set.inexact.iter().map(|bounds| &bounds.low));
             union(keys.map(|key| equal_to(key, collation)).chain(texts))
@@ -71,7 +76,8 @@ fn of_condition(condition: &Condition, collation: &Collation) -> Vec<KeyRange> {
     }
 }
 
-/// Document keys have no collation, so under one a value with texts can be anywhere in its class.
+/// The range of the values that equal `key`. Documents are stored without a collation, so if the collation affects the
+/// value, equal ones can be anywhere in its class (its group of comparable BSON types).
 fn equal_to(key: &DocumentKey, collation: &Collation) -> KeyRange {
     match key.as_bytes().first() {
         Some(&class) if collation.affects(class) => of_class(class),
@@ -82,7 +88,7 @@ fn equal_to(key: &DocumentKey, collation: &Collation) -> KeyRange {
     }
 }
 
-/// Every key begins with its class.
+/// The range of a whole class. Every key begins with its class.
 fn of_class(class: u8) -> KeyRange {
     let bound = |byte| DocumentKey(vec![byte].into());
     KeyRange {

@@ -1,4 +1,4 @@
-//! The stages that answer after their last document.
+//! The stages that need all of their input before they have a result.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, Element, kind};
 
-use super::{Produced, number, root, text};
+use super::{Produced, document_value, integer_at_least, text};
 use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
 use crate::expression::accumulator::{Accumulator, Method};
-use crate::expression::{Expression, Parser, Scope, VALUE_OVERHEAD, named};
+use crate::expression::{Expression, Parser, Scope, VALUE_OVERHEAD, only_argument};
 use crate::owned::Value;
-use crate::value::{document_of, members, needs};
+use crate::value::{argument_error, document_argument, members};
 use crate::{Context, Sort, SortKey, Sorted, path};
 
 /// `$sort`, `$sample`, `$group`, `$count` or `distinct`, with what it holds so far.
@@ -22,7 +22,7 @@ pub struct Collector {
 }
 
 enum State {
-    /// Without a sort the order is random.
+    /// `$sample` has no `Sort`: it gives each document a random key.
     Sort(Option<Sort>, Sorted),
     Group(Groups),
     /// A path, its values, and their memory.
@@ -33,11 +33,17 @@ enum State {
 struct Groups {
     /// The expression by which documents are grouped. `$count` has none.
     id: Option<Expression>,
-    /// The name, the accumulator and the argument of each field of the result.
-    fields: Vec<(Vec<u8>, Method, Expression)>,
+    fields: Vec<GroupField>,
     /// The `_id` of each group and one accumulator for each field, by the key of the `_id`.
     groups: BTreeMap<DocumentKey, (Value, Vec<Accumulator>)>,
     bytes: usize,
+}
+
+/// A field of a group's result, such as `total: {$sum: "$price"}`.
+struct GroupField {
+    name: Vec<u8>,
+    method: Method,
+    argument: Expression,
 }
 
 impl Collector {
@@ -73,11 +79,11 @@ impl Collector {
 
     pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Collector> {
         let state = match stage.name {
-            b"$count" if stage.str() == Some("_id") => return Err(needs(stage, "a name other than _id")),
+            b"$count" if stage.str() == Some("_id") => return Err(argument_error(stage, "a name other than _id")),
             b"$count" => return Collector::counting(text(Some(stage))?, context),
             b"$sample" => {
-                let [size] = named(stage, ["size"], 1)?;
-                State::Sort(None, Sorted::new(number(size.unwrap_or(stage), 0)?))
+                let size = only_argument(stage, "size")?;
+                State::Sort(None, Sorted::new(integer_at_least(size, 0)?))
             }
             b"$sortByCount" => State::Group(Groups {
                 id: Some(Expression::parse(stage, context)?),
@@ -106,16 +112,16 @@ impl Collector {
                 sorted.add(key, &document);
                 Ok(sorted.bytes())
             }
-            State::Group(groups) => groups.push(root(document), &self.context),
+            State::Group(groups) => groups.push(document_value(document), &self.context),
             State::Distinct(path, values, bytes) => {
                 let mut found = Vec::new();
-                root(document).leaves(path, &mut found)?;
+                document_value(document).collect_values(path, &mut found)?;
                 for value in found {
                     values
                         .entry(value.key(&self.context.collation)?)
                         .or_insert_with_key(|key| {
                             *bytes += entry_bytes(key, &value);
-                            value.detached()
+                            value.deep_copy()
                         });
                 }
                 Ok(*bytes)
@@ -142,13 +148,17 @@ impl Collector {
 
     /// Whether its results depend on the order of its input.
     pub fn shows_order(&self) -> bool {
-        let is_ordered =
-            |field: &(_, _, _)| matches!(field.1, Method::First | Method::Last | Method::Push | Method::Merge);
+        let is_ordered = |field: &GroupField| {
+            matches!(
+                field.method,
+                Method::First | Method::Last | Method::Push | Method::Merge
+            )
+        };
         matches!(&self.state, State::Group(groups) if groups.fields.iter().any(is_ordered))
     }
 
     /// The result for `count` documents, one or more, if it depends on nothing but their number.
-    pub fn of_count(&self, count: u64) -> Option<Bytes> {
+    pub fn result_for_count(&self, count: u64) -> Option<Bytes> {
         let State::Group(groups) = &self.state else { return None };
         let id = match &groups.id {
             None => Value::missing(),
@@ -156,7 +166,7 @@ impl Collector {
             Some(_) => return None,
         };
 
-        for (_, method, argument) in &groups.fields {
+        for GroupField { method, argument, .. } in &groups.fields {
             let Expression::Constant(term) = argument else {
                 return None;
             };
@@ -173,7 +183,7 @@ impl Groups {
     fn parse(stage: Element<'_>, context: &Context) -> Result<Groups> {
         let mut groups = Groups::default();
         let mut parser = Parser::new(context);
-        for field in members(document_of(stage)?)? {
+        for field in members(document_argument(stage)?)? {
             let name = path::field_name(field.name)?;
             match field.document().map_or(Ok(Vec::new()), members)?[..] {
                 _ if name == b"_id" => groups.id = Some(parser.expression(field)?),
@@ -182,8 +192,9 @@ impl Groups {
                 }
                 [operator] if operator.kind != kind::ARRAY => {
                     let unknown = || unsupported(format!("the accumulator {}", quoted(operator.name)), ON_A_SERVER);
-                    let method = Method::named(operator.name).ok_or_else(unknown)?;
-                    groups.fields.push((name, method, parser.expression(operator)?));
+                    let method = Method::from_name(operator.name).ok_or_else(unknown)?;
+                    let argument = parser.expression(operator)?;
+                    groups.fields.push(GroupField { name, method, argument });
                 }
                 _ => {
                     return Err(invalid(format!(
@@ -195,7 +206,7 @@ impl Groups {
         }
 
         if groups.id.is_none() {
-            return Err(needs(stage, "an _id"));
+            return Err(argument_error(stage, "an _id"));
         }
         Ok(groups)
     }
@@ -204,7 +215,7 @@ impl Groups {
         let mut scope = Scope::new(document, context);
         let id = match &self.id {
             None => Value::missing(),
-            // The server treats the only field of an _id like a plain _id.
+            // The server treats the only field of an _id like a plain _id: if its value is missing, it becomes null.
             Some(Expression::Document(fields)) if fields.len() == 1 => {
                 Value::document([(&fields[0].0, scope.evaluate(&fields[0].1)?.or_null())])?
             }
@@ -214,26 +225,31 @@ impl Groups {
         let key = id.key(&context.collation)?;
         let (_, accumulators) = self.groups.entry(key).or_insert_with_key(|key| {
             self.bytes += entry_bytes(key, &id) + self.fields.len() * size_of::<Accumulator>();
-            let accumulators = self.fields.iter().map(|(_, method, _)| Accumulator::new(*method));
-            (id.detached(), accumulators.collect())
+            let accumulators = self.fields.iter().map(|field| Accumulator::new(field.method));
+            (id.deep_copy(), accumulators.collect())
         });
 
-        for (accumulator, (.., argument)) in accumulators.iter_mut().zip(&self.fields) {
+        for (accumulator, field) in accumulators.iter_mut().zip(&self.fields) {
             self.bytes -= accumulator.bytes;
-            accumulator.push(&scope.evaluate(argument)?, &context.collation)?;
+            accumulator.push(&scope.evaluate(&field.argument)?, &context.collation)?;
             self.bytes += accumulator.bytes;
         }
         Ok(self.bytes)
     }
 
     fn result(&self, id: Value, values: impl IntoIterator<Item = Value>) -> Result<Bytes> {
-        let fields = self.fields.iter().map(|(name, ..)| &name[..]).zip(values);
+        let fields = self.fields.iter().map(|field| &field.name[..]).zip(values);
         Ok(Value::document(iter::once((&b"_id"[..], id)).chain(fields))?.bytes)
     }
 }
 
-fn counter(name: Vec<u8>) -> (Vec<u8>, Method, Expression) {
-    (name, Method::Sum, Expression::Constant(1.into()))
+/// The field `name: {$sum: 1}`.
+fn counter(name: Vec<u8>) -> GroupField {
+    GroupField {
+        name,
+        method: Method::Sum,
+        argument: Expression::Constant(1.into()),
+    }
 }
 
 fn entry_bytes(key: &DocumentKey, value: &Value) -> usize {

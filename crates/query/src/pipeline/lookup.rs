@@ -1,5 +1,9 @@
-//! `$lookup`. A backup has no secondary indexes, so the caller reads the candidates for many documents at once, and they
-//! are joined through an index in memory.
+//! `$lookup`. A backup has no secondary indexes, so the caller joins many input documents at once:
+//!
+//! 1. It reads the *candidates*, the documents of the other collection that any of them may match ([`Lookup::candidates`]).
+//! 2. It indexes those in memory ([`Lookup::add_candidate`]).
+//! 3. For each input document, it runs [`Lookup::pipeline`] on its [`Lookup::matches`], and passes the results to
+//!    [`Lookup::attach_results`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +11,11 @@ use bytes::Bytes;
 use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, Element, kind};
 
-use super::{Stage, field_path, nested, root, text};
+use super::{Stage, document_value, field_path, parse_subpipeline, text};
 use crate::error::Result;
-use crate::expression::{Expression, VALUE_OVERHEAD, named};
+use crate::expression::{Expression, VALUE_OVERHEAD, named_arguments};
 use crate::owned::Value;
-use crate::value::{document_of, framed, members, needs};
+use crate::value::{argument_error, as_raw_document, document_argument, members};
 use crate::{Context, Filter};
 
 /// `$lookup`.
@@ -20,8 +24,11 @@ pub struct Lookup {
     pub from: String,
     /// The local and the foreign path.
     paths: Option<(Vec<String>, Vec<String>)>,
+    /// The BSON of `let`.
     variables: Vec<u8>,
+    /// The BSON of the pipeline. It is parsed for each document, since the variables become constants in it.
     pipeline: Vec<u8>,
+    /// The path in `as`.
     target: Vec<String>,
     context: Context,
 }
@@ -38,13 +45,13 @@ pub struct Foreign {
 impl Lookup {
     pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Lookup> {
         let names = ["from", "as", "localField", "foreignField", "let", "pipeline"];
-        let [from, target, local, foreign, variables, pipeline] = named(stage, names, 2)?;
+        let [from, target, local, foreign, variables, pipeline] = named_arguments(stage, names, 2)?;
         let paths = match (local, foreign, pipeline) {
             (Some(_), Some(_), _) => Some((field_path(local)?, field_path(foreign)?)),
             (None, None, Some(_)) => None,
-            _ => return Err(needs(stage, "localField and foreignField, or a pipeline")),
+            _ => return Err(argument_error(stage, "localField and foreignField, or a pipeline")),
         };
-        let variables = variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_of)?;
+        let variables = variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_argument)?;
 
         // A wrong pipeline is rejected even if no document reaches it. Its variables are empty strings for that.
         let mut blanks = Vec::new();
@@ -54,7 +61,7 @@ impl Lookup {
         }
         if let Some(pipeline) = pipeline {
             let blank_context = context.with_variables(&Value::document(blanks)?.bytes, Value::missing())?;
-            nested(pipeline, &blank_context)?;
+            parse_subpipeline(pipeline, &blank_context)?;
         }
 
         Ok(Lookup {
@@ -85,8 +92,8 @@ impl Lookup {
             Some((local, foreign)) => {
                 let filter = equal_to_any(foreign, &self.local_values(local, documents)?)?;
                 // The limit on the size of users' filters does not apply: many documents add up here.
-                let parsed = Filter::in_context(&filter.bytes, &self.context)?;
-                Ok(vec![Stage::Match(parsed, framed(&filter.bytes)?.to_owned())])
+                let parsed = Filter::parse_validated(&filter.bytes, &self.context)?;
+                Ok(vec![Stage::Match(parsed, as_raw_document(&filter.bytes)?.to_owned())])
             }
             None if self.is_constant() => Stage::parse_all(&self.pipeline, &self.context),
             None => Ok(Vec::new()),
@@ -94,11 +101,11 @@ impl Lookup {
     }
 
     /// Adds a candidate, and returns the memory of all.
-    pub fn keep(&self, candidates: &mut Foreign, document: &[u8]) -> Result<usize> {
+    pub fn add_candidate(&self, candidates: &mut Foreign, document: &[u8]) -> Result<usize> {
         let document = Bytes::copy_from_slice(document);
         let mut values = Vec::new();
         if let Some((_, foreign)) = &self.paths {
-            root(document.clone()).leaves(foreign, &mut values)?;
+            document_value(document.clone()).collect_values(foreign, &mut values)?;
         }
         for value in values {
             let key = value.key(&self.context.collation)?;
@@ -134,7 +141,7 @@ impl Lookup {
                 .collect());
         }
 
-        let filter = Filter::in_context(&equal_to_any(foreign, &values)?.bytes, &self.context)?;
+        let filter = Filter::parse_validated(&equal_to_any(foreign, &values)?.bytes, &self.context)?;
         let mut matches = Vec::new();
         for candidate in &candidates.documents {
             if filter.matches(candidate)? {
@@ -146,7 +153,9 @@ impl Lookup {
 
     /// The pipeline for the matches of one document, with its variables.
     pub fn pipeline(&self, document: &Bytes) -> Result<(Vec<Stage>, Context)> {
-        let context = self.context.with_variables(&self.variables, root(document.clone()))?;
+        let context = self
+            .context
+            .with_variables(&self.variables, document_value(document.clone()))?;
         let stages = if self.is_constant() {
             Vec::new()
         } else {
@@ -156,16 +165,17 @@ impl Lookup {
     }
 
     /// The document with the results of its pipeline.
-    pub fn joined(&self, document: Bytes, results: Vec<Bytes>) -> Result<Bytes> {
-        let array = Value::array(results.into_iter().map(root))?;
-        Ok(root(document).with(&self.target, array)?.bytes)
+    pub fn attach_results(&self, document: Bytes, results: Vec<Bytes>) -> Result<Bytes> {
+        let array = Value::array(results.into_iter().map(document_value))?;
+        Ok(document_value(document).with_value_at(&self.target, array)?.bytes)
     }
 
+    /// The distinct values that the documents have on a path. A document without any contributes null.
     fn local_values(&self, path: &[String], documents: &[Bytes]) -> Result<BTreeMap<DocumentKey, Value>> {
         let mut values = Vec::new();
         for document in documents {
             let before = values.len();
-            root(document.clone()).leaves(path, &mut values)?;
+            document_value(document.clone()).collect_values(path, &mut values)?;
             if values.len() == before {
                 values.push(Value::null());
             }
@@ -177,6 +187,7 @@ impl Lookup {
     }
 }
 
+/// The filter for documents that have one of the values on a path.
 fn equal_to_any(path: &[String], values: &BTreeMap<DocumentKey, Value>) -> Result<Value> {
     let condition = |operator, value| Value::document([(path.join("."), Value::document([(operator, value)])?)]);
     // In $in, a regular expression would be a pattern.

@@ -4,12 +4,12 @@ use bson::RawDocument;
 use bytes::Bytes;
 use headwater_oplog::raw::{Element, kind};
 
-use super::{Produced, field_path, root, text};
+use super::{Produced, document_value, field_path, text};
 use crate::error::Result;
-use crate::expression::{Expression, Scope, named, within};
+use crate::expression::{Expression, Scope, name_operator_in, named_arguments, only_argument};
 use crate::owned::Value;
 use crate::projection::Computed;
-use crate::value::{document_of, framed, members, needs};
+use crate::value::{argument_error, as_raw_document, document_argument, members};
 use crate::{Context, Projection, path};
 
 /// `$project`, `$addFields`, `$unset` or `$replaceRoot`.
@@ -36,42 +36,51 @@ impl Transform {
         };
         match stage.name {
             b"$replaceWith" => replace(stage),
-            b"$replaceRoot" => {
-                let [new_root] = named(stage, ["newRoot"], 1)?;
-                replace(new_root.unwrap_or(stage))
-            }
-            b"$unset" => {
-                let names = stage.array().map_or(Ok(vec![stage]), members)?;
-                let names: Option<Vec<_>> = names
-                    .iter()
-                    .map(|name| name.text().filter(|name| !name.contains(&0)))
-                    .collect();
-                let names = names
-                    .filter(|names| !names.is_empty())
-                    .ok_or_else(|| needs(stage, "one or more paths"))?;
-                let excluded = Value::document(names.into_iter().map(|name| (name, false.into())))?;
-                Transform::projecting(framed(&excluded.bytes)?, context)
-            }
+            b"$replaceRoot" => replace(only_argument(stage, "newRoot")?),
+            b"$unset" => Transform::parse_unset(stage, context),
             b"$project" if !Computed::is_needed_for(stage.value)? => {
-                Transform::projecting(framed(stage.value)?, context)
+                Transform::projecting(as_raw_document(stage.value)?, context)
             }
             name => {
                 let is_add_fields = name != b"$project";
-                let computed = Computed::parse(document_of(stage)?, is_add_fields, context)?;
+                let computed = Computed::parse(document_argument(stage)?, is_add_fields, context)?;
                 Ok(Transform(Change::Compute(computed)))
             }
         }
+    }
+
+    /// Parses `{$unset: ["a", "b"]}` as the projection `{a: false, b: false}`. A single path needs no array.
+    fn parse_unset(stage: Element<'_>, context: &Context) -> Result<Transform> {
+        let invalid_paths = || argument_error(stage, "one or more paths");
+        let arguments = stage.array().map_or(Ok(vec![stage]), members)?;
+        if arguments.is_empty() {
+            return Err(invalid_paths());
+        }
+
+        let mut exclusions = Vec::new();
+        for argument in &arguments {
+            match argument.text() {
+                // The path becomes the name of a field, which cannot have a zero byte.
+                Some(path) if !path.contains(&0) => exclusions.push((path, Value::from(false))),
+                _ => return Err(invalid_paths()),
+            }
+        }
+
+        let projection = Value::document(exclusions)?;
+        Transform::projecting(as_raw_document(&projection.bytes)?, context)
     }
 
     /// The changed document.
     pub fn apply(&self, document: Bytes) -> Result<Bytes> {
         match &self.0 {
             Change::Project(projection) => Ok(projection.apply(&document)?.into()),
-            Change::Compute(computed) => Ok(computed.apply(root(document))?.bytes),
-            Change::Replace(expression, context) => match Scope::new(root(document), context).evaluate(expression)? {
-                new if new.kind == kind::DOCUMENT => Ok(new.bytes),
-                other => Err(within("$replaceRoot", other.is_not("a document"))),
-            },
+            Change::Compute(computed) => Ok(computed.apply(document_value(document))?.bytes),
+            Change::Replace(expression, context) => {
+                match Scope::new(document_value(document), context).evaluate(expression)? {
+                    new if new.kind == kind::DOCUMENT => Ok(new.bytes),
+                    other => Err(name_operator_in("$replaceRoot", other.type_error("a document"))),
+                }
+            }
         }
     }
 }
@@ -80,7 +89,9 @@ impl Transform {
 #[derive(Clone)]
 pub struct Unwind {
     path: Vec<String>,
-    index: Option<Vec<String>>,
+    /// `includeArrayIndex`: the path that gets the position of the item.
+    index_path: Option<Vec<String>>,
+    /// `preserveNullAndEmptyArrays`.
     keeps_empty: bool,
 }
 
@@ -88,24 +99,24 @@ impl Unwind {
     pub(super) fn parse(stage: Element<'_>) -> Result<Unwind> {
         let [field, index, keeps_empty] = match stage.kind {
             kind::STRING => [Some(stage), None, None],
-            _ => named(stage, ["path", "includeArrayIndex", "preserveNullAndEmptyArrays"], 1)?,
+            _ => named_arguments(stage, ["path", "includeArrayIndex", "preserveNullAndEmptyArrays"], 1)?,
         };
         let field = text(field)?
             .strip_prefix('$')
-            .ok_or_else(|| needs(stage, "a path that begins with $"))?;
+            .ok_or_else(|| argument_error(stage, "a path that begins with $"))?;
 
         Ok(Unwind {
             path: path::parse_strictly(field.as_bytes())?,
-            index: index.map(|name| field_path(Some(name))).transpose()?,
+            index_path: index.map(|name| field_path(Some(name))).transpose()?,
             keeps_empty: keeps_empty.map_or(Ok(false), |flag| {
-                flag.bool().ok_or_else(|| needs(flag, "true or false"))
+                flag.bool().ok_or_else(|| argument_error(flag, "true or false"))
             })?,
         })
     }
 
     /// A document for each item of the array.
     pub fn apply(&self, document: Bytes) -> Result<Produced> {
-        let mut document = root(document);
+        let mut document = document_value(document);
         let mut found = document.clone();
         for name in &self.path {
             found = found.field(name)?;
@@ -113,25 +124,32 @@ impl Unwind {
 
         if found.kind == kind::ARRAY {
             let items = found.items()?;
-            let stage = self.clone();
             if !items.is_empty() {
-                let with_item =
-                    move |(index, item): (i64, _)| stage.indexed(document.with(&stage.path, item)?, index.into());
-                return Ok(Box::new((0..).zip(items).map(with_item)));
+                return Ok(self.clone().copy_for_each(document, items));
             }
+            // An empty array is removed, and then counts as a missing field.
             found = Value::missing();
-            document = document.with(&self.path, Value::missing())?;
+            document = document.with_value_at(&self.path, Value::missing())?;
         }
 
+        // Without items to unwind, the document passes once or not at all.
         if found.is_nullish() && !self.keeps_empty {
             return Ok(Box::new(std::iter::empty()));
         }
-        Ok(Box::new(std::iter::once(self.indexed(document, Value::null()))))
+        Ok(Box::new(std::iter::once(self.add_index(document, Value::null()))))
     }
 
-    fn indexed(&self, document: Value, index: Value) -> Result<Bytes> {
-        match &self.index {
-            Some(path) => Ok(document.with(path, index)?.bytes),
+    /// A copy of the document for each item, with the item instead of the array. The copies are made on demand, to save memory.
+    fn copy_for_each(self, document: Value, items: Vec<Value>) -> Produced {
+        Box::new((0_i64..).zip(items).map(move |(index, item)| {
+            let copy = document.with_value_at(&self.path, item)?;
+            self.add_index(copy, index.into())
+        }))
+    }
+
+    fn add_index(&self, document: Value, index: Value) -> Result<Bytes> {
+        match &self.index_path {
+            Some(path) => Ok(document.with_value_at(path, index)?.bytes),
             None => Ok(document.bytes),
         }
     }

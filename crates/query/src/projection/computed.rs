@@ -6,7 +6,7 @@ use headwater_model::limits;
 use headwater_oplog::raw::{self, BsonError, Element, kind};
 use headwater_oplog::validate;
 
-use crate::error::{Result, at_most, invalid, quoted};
+use crate::error::{Result, check_limit, invalid, quoted};
 use crate::expression::{Expression, Parser, Scope};
 use crate::owned::Value;
 use crate::value::{self, members};
@@ -15,7 +15,7 @@ use crate::{Context, path};
 #[derive(Clone, Debug)]
 pub struct Computed {
     root: Node,
-    /// Whether fields without a rule stay, and numbers are values: `$addFields`.
+    /// True for `$addFields`, where fields without a rule stay, and where 1 and 0 are values instead of "include" and "exclude".
     is_add_fields: bool,
     context: Context,
 }
@@ -61,6 +61,7 @@ impl Computed {
             }
         }
 
+        // `_id` is included by default. This does nothing if it has a rule already.
         root.insert(&["_id".to_owned()], Rule::Include);
         Ok(Computed {
             root,
@@ -78,29 +79,30 @@ impl Computed {
 
     pub fn apply(&self, document: Value) -> Result<Value> {
         let mut scope = Scope::new(document.clone(), &self.context);
-        let result = self.nested(&self.root, &document, &mut scope, 0)?;
+        let result = self.apply_node(&self.root, &document, &mut scope, 0)?;
         // `$reduce` can nest deeper than any stored document, and readers of the result recurse.
         validate::document(&result.bytes)?;
         Ok(result)
     }
 
     /// Applies the rules of a node to a document, or to each item of an array.
-    fn nested(&self, node: &Node, value: &Value, scope: &mut Scope<'_>, depth: usize) -> Result<Value> {
+    fn apply_node(&self, node: &Node, value: &Value, scope: &mut Scope<'_>, depth: usize) -> Result<Value> {
         if depth >= limits::BSON_MAX_DEPTH {
             return Err(BsonError::TooDeep.into());
         }
 
-        let present = match value.kind {
+        let existing_fields = match value.kind {
             kind::ARRAY => {
                 let mut items = Vec::new();
                 for item in value.items()? {
-                    let item = self.nested(node, &item, scope, depth + 1)?;
+                    let item = self.apply_node(node, &item, scope, depth + 1)?;
                     scope.charge(item.bytes.len())?;
                     items.push(item);
                 }
                 return Value::array(items.into_iter().filter(|item| !item.is_missing()));
             }
             kind::DOCUMENT => value.fields()?,
+            // A scalar or a missing value is replaced by a document with the computed fields.
             _ if node.computes => Vec::new(),
             _ => return Ok(Value::missing()),
         };
@@ -109,16 +111,14 @@ impl Computed {
             Rule::Include => Ok(value),
             Rule::Exclude => Ok(Value::missing()),
             Rule::Compute(expression) => scope.evaluate(expression),
-            Rule::Nested(inner) => self.nested(inner, &value, scope, depth + 1),
+            Rule::Nested(inner) => self.apply_node(inner, &value, scope, depth + 1),
         };
         let mut fields = Vec::new();
         let mut is_applied = vec![false; node.rules.len()];
-        for (name, value) in present {
-            match node
-                .index_by_name
-                .get(name)
-                .map(|index| (*index, &node.rules[*index].1))
-            {
+        for (name, value) in existing_fields {
+            let index = node.index_by_name.get(name).copied();
+            match index.map(|index| (index, &node.rules[index].1)) {
+                // A projection drops a field without a rule, and moves a computed one to the end.
                 None | Some((_, Rule::Compute(_))) if !self.is_add_fields => {}
                 None => fields.push((name, value)),
                 Some((index, rule)) => {
@@ -162,6 +162,7 @@ impl Node {
     }
 }
 
+/// Whether a value of a projection means "include" or "exclude".
 fn is_flag(leaf: Element<'_>) -> bool {
     leaf.kind == kind::BOOL || value::is_number(leaf)
 }
@@ -170,8 +171,8 @@ fn is_flag(leaf: Element<'_>) -> bool {
 fn flatten<'a>(fields: &'a [u8], prefix: &[String], leaves: &mut Vec<(Vec<String>, Element<'a>)>) -> Result<()> {
     for field in members(fields)? {
         let path = [prefix, &path::parse_strictly(field.name)?].concat();
-        at_most(path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
-        at_most(leaves.len(), limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
+        check_limit(path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+        check_limit(leaves.len(), limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
         match field.document() {
             Some(inner) if inner != raw::EMPTY_DOCUMENT && !value::is_operator(field) => flatten(inner, &path, leaves)?,
             _ => leaves.push((path, field)),

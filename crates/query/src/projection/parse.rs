@@ -4,7 +4,7 @@ use headwater_model::limits;
 use headwater_oplog::raw::{Element, kind};
 
 use super::{Computed, Form, Plain, Rule, Rules};
-use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::error::{Result, check_limit, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
 use crate::value::{self, members};
 use crate::{Context, filter};
@@ -17,27 +17,28 @@ pub(super) fn projection(specification: &[u8], context: &Context) -> Result<Form
         is_inclusion: None,
         has_slice: false,
         computes: false,
-        appended: Vec::new(),
+        elem_match_fields: Vec::new(),
     };
     let mut rules = Rules::new();
     parser.fields(specification, &mut rules)?;
 
     if parser.computes {
-        if parser.has_slice || !parser.appended.is_empty() {
+        if parser.has_slice || !parser.elem_match_fields.is_empty() {
             let what = "a computed field beside $slice or $elemMatch";
             return Err(unsupported(what, "use the expressions $slice and $filter"));
         }
         return Computed::parse(specification, false, context).map(Form::Computed);
     }
 
+    // The fields other than `_id` decide between inclusion and exclusion. If none has 1 or 0, `_id` and the operators do.
     let includes_id = matches!(rules.get(&b"_id"[..]), Some(Rule::Include));
-    let includes_matches = !parser.has_slice && !parser.appended.is_empty();
+    let includes_matches = !parser.has_slice && !parser.elem_match_fields.is_empty();
     let is_inclusion = parser.is_inclusion.unwrap_or(includes_id || includes_matches);
     rules.entry(b"_id".to_vec()).or_insert(Rule::Include);
     Ok(Form::Plain(Plain {
         rules,
         is_inclusion,
-        appended: parser.appended,
+        elem_match_fields: parser.elem_match_fields,
         collation: context.collation.clone(),
     }))
 }
@@ -52,7 +53,7 @@ struct Parser<'a> {
     is_inclusion: Option<bool>,
     has_slice: bool,
     computes: bool,
-    appended: Vec<String>,
+    elem_match_fields: Vec<String>,
 }
 
 impl Parser<'_> {
@@ -69,8 +70,8 @@ impl Parser<'_> {
             let parts = path::parse_strictly(field.name)?;
             self.parts += parts.len();
             self.path.extend_from_slice(&parts);
-            at_most(self.parts, limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
-            at_most(self.path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+            check_limit(self.parts, limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
+            check_limit(self.path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
 
             let rule = self.rule(field)?;
             self.insert(rules, &parts, rule, field)?;
@@ -118,7 +119,7 @@ impl Parser<'_> {
         }
 
         let Some(inner) = field.document() else {
-            return Ok(Some(self.computed()));
+            return Ok(Some(self.mark_computed()));
         };
         match members(inner)?[..] {
             [first, ..] if !first.name.starts_with(b"$") || DBREF_FIELDS.contains(&first.name) => Ok(None),
@@ -132,6 +133,7 @@ impl Parser<'_> {
 
     fn operator(&mut self, operator: Element<'_>) -> Result<Rule> {
         let arguments = operator.array().map_or(Ok(Vec::new()), members)?;
+        // `{$slice: [1, 2]}` is the operator of projections; `{$slice: ["$a", 2]}`, with an input, is the expression.
         let has_input = arguments.first().is_some_and(|first| !value::is_number(*first));
         match (operator.name, &self.path[..]) {
             (b"$slice", _) if !has_input => {
@@ -139,19 +141,19 @@ impl Parser<'_> {
                 slice(operator)
             }
             (b"$elemMatch", [name]) => {
-                self.appended.push(name.clone());
+                self.elem_match_fields.push(name.clone());
                 self.filters.element_match(operator).map(Rule::FirstMatch)
             }
             (b"$elemMatch", _) => Err(invalid(format!(
                 "$elemMatch projects only top-level fields, not {}",
                 self.quoted_path()
             ))),
-            _ => Ok(self.computed()),
+            _ => Ok(self.mark_computed()),
         }
     }
 
-    /// The stand-in for an expression, which [`Computed`] parses.
-    fn computed(&mut self) -> Rule {
+    /// Notes that the projection has an expression, so that [`Computed`] parses all of it again. Returns a placeholder.
+    fn mark_computed(&mut self) -> Rule {
         self.computes = true;
         Rule::Include
     }

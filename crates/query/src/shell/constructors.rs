@@ -46,7 +46,7 @@ pub fn call(name: &str, arguments: &[Bson]) -> Result<Bson, String> {
     let only = if arguments.len() == 1 { arguments.first() } else { None };
     let text = only.and_then(Bson::as_str);
 
-    let (value, needs) = match name {
+    let (value, expected) = match name {
         "ObjectId" | "ObjectID" => (
             text.and_then(|text| text.parse().ok()).map(Bson::ObjectId),
             "24 hexadecimal digits in quotes",
@@ -85,7 +85,7 @@ pub fn call(name: &str, arguments: &[Bson]) -> Result<Bson, String> {
             ));
         }
     };
-    value.ok_or_else(|| format!("{name}() needs {needs}"))
+    value.ok_or_else(|| format!("{name}() needs {expected}"))
 }
 
 /// The value that a type wrapper stands for. Any other document stays as it is.

@@ -11,7 +11,7 @@ use headwater_query::{Collation, Context};
 use crate::cursors::Cursor;
 use crate::error::{Code, Error, Result};
 use crate::remote::Documents;
-use crate::run::Run;
+use crate::run::Executor;
 use crate::server::Server;
 
 /// Documents in the first reply unless the client says otherwise, as in MongoDB.
@@ -48,7 +48,8 @@ impl<'a> Command<'a> {
             .filter(|field| field.kind != kind::NULL)
     }
 
-    /// Whether it has a token that a server looks up in the state of an encrypted collection. As a value, it would match nothing.
+    /// Whether the command searches a field with Queryable Encryption. The client then sends a token that only a real server can
+    /// resolve; compared as a plain value, it would silently match nothing.
     pub fn is_encrypted_query(&self) -> bool {
         let has_schema = |command: &Command<'_>| command.get("encryptionInformation").is_some();
         if !has_schema(self) && !self.nested("explain").is_ok_and(|inner| has_schema(&inner)) {
@@ -58,6 +59,7 @@ impl<'a> Command<'a> {
         let mut unread = vec![self.fields.as_bytes()];
         while let Some(document) = unread.pop() {
             for field in raw::elements(document).map_while(|field| field.ok()) {
+                // The subtype follows the four bytes of the length.
                 if field.kind == kind::BINARY && field.value.get(4) == Some(&ENCRYPTED) {
                     return true;
                 }
@@ -67,7 +69,7 @@ impl<'a> Command<'a> {
         false
     }
 
-    fn needs(&self, name: &str, what: &str) -> Error {
+    fn type_error(&self, name: &str, what: &str) -> Error {
         Code::TypeMismatch.because(format!("the field '{name}' of {} must be {what}", self.name))
     }
 
@@ -78,13 +80,13 @@ impl<'a> Command<'a> {
     pub fn text(&self, name: &str) -> Result<&'a str> {
         self.get(name)
             .and_then(|field| field.str())
-            .ok_or_else(|| self.needs(name, "a string"))
+            .ok_or_else(|| self.type_error(name, "a string"))
     }
 
     pub fn array(&self, name: &str) -> Result<&'a [u8]> {
         self.get(name)
             .and_then(|field| field.array())
-            .ok_or_else(|| self.needs(name, "an array"))
+            .ok_or_else(|| self.type_error(name, "an array"))
     }
 
     /// A document; an empty one if the field is absent.
@@ -93,11 +95,11 @@ impl<'a> Command<'a> {
             .get(name)
             .map_or(Some(&raw::EMPTY_DOCUMENT[..]), |field| field.document());
         Ok(RawDocument::from_bytes(
-            bytes.ok_or_else(|| self.needs(name, "a document"))?,
+            bytes.ok_or_else(|| self.type_error(name, "a document"))?,
         )?)
     }
 
-    /// The options in one field.
+    /// The document in one field, wrapped so that these methods read its fields.
     pub fn nested(&self, name: &str) -> Result<Command<'a>> {
         Ok(Command {
             fields: self.document(name)?,
@@ -111,7 +113,7 @@ impl<'a> Command<'a> {
         };
         match field.number().map(u64::try_from) {
             Some(Ok(number)) => Ok(Some(number)),
-            _ => Err(self.needs(name, "a number that is not negative")),
+            _ => Err(self.type_error(name, "a number that is not negative")),
         }
     }
 
@@ -133,8 +135,8 @@ impl<'a> Command<'a> {
         Ok(Namespace::new(self.database, self.text(self.name)?))
     }
 
-    /// The surroundings for the pipeline of this command.
-    pub fn run(&self, collation: RawDocumentBuf) -> Result<Run> {
+    /// Builds the executor for the pipeline of this command.
+    pub fn executor(&self, collation: RawDocumentBuf) -> Result<Executor> {
         let remote = self.server.remote.clone();
         let now = remote.host.clock.now_ms();
         let seed = remote.host.entropy.number();
@@ -142,7 +144,7 @@ impl<'a> Command<'a> {
             .with_version(&remote.catalog.version)
             .for_command(now, seed, self.document("let")?)?;
 
-        Ok(Run {
+        Ok(Executor {
             remote,
             database: self.database.to_owned(),
             context,

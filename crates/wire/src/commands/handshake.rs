@@ -82,19 +82,20 @@ impl Peer {
         self.skips_empty_exchange = command.nested("options")?.flag("skipEmptyExchange");
         let challenge = account
             .challenge(payload(command)?, random(command.server))
-            .ok_or_else(failed)?;
+            .ok_or_else(login_error)?;
         Ok(sasl_reply(&self.challenge.insert(challenge).text, false))
     }
 
     pub(super) fn continue_login(&mut self, command: &Command<'_>) -> Result<RawDocumentBuf> {
         match (self.challenge.take(), &command.server.account) {
             (Some(challenge), Some(account)) => {
-                let signature = account.verify(&challenge, payload(command)?).ok_or_else(failed)?;
+                let signature = account.verify(&challenge, payload(command)?).ok_or_else(login_error)?;
                 self.may_read = true;
                 Ok(sasl_reply(&signature, self.skips_empty_exchange))
             }
+            // Without `skipEmptyExchange`, the client sends one more, empty message after the server's signature.
             _ if self.may_read => Ok(sasl_reply("", true)),
-            _ => Err(failed()),
+            _ => Err(login_error()),
         }
     }
 
@@ -130,13 +131,13 @@ fn random<const N: usize>(server: &Server) -> [u8; N] {
     bytes
 }
 
-fn failed() -> Error {
+fn login_error() -> Error {
     Code::AuthenticationFailed.because("Authentication failed.")
 }
 
 fn payload<'a>(command: &Command<'a>) -> Result<&'a str> {
-    let binary = command.fields.get_binary("payload").map_err(|_| failed())?;
-    str::from_utf8(binary.bytes).map_err(|_| failed())
+    let binary = command.fields.get_binary("payload").map_err(|_| login_error())?;
+    str::from_utf8(binary.bytes).map_err(|_| login_error())
 }
 
 fn sasl_reply(payload: &str, done: bool) -> RawDocumentBuf {

@@ -34,22 +34,24 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
         return Ok(());
     }
 
-    let mut named = entry.indexes.iter().filter(|index| is_named(index, hint));
-    let (Some(fields), None) = (named.next(), named.next()) else {
+    let mut hinted_indexes = entry.indexes.iter().filter(|index| matches_hint(index, hint));
+    let (Some(fields), None) = (hinted_indexes.next(), hinted_indexes.next()) else {
         return Err(Code::BadValue.because("hint provided does not correspond to an existing index, or to several"));
     };
 
     // The spec is wrapped in a `Command` only for the methods that read fields.
     let index = Command { fields, ..*command };
     let key = raw::elements(index.document("key")?.as_bytes()).collect::<std::result::Result<Vec<_>, _>>()?;
+    // Wildcard, text and geospatial indexes.
     let is_special =
         |part: &Element<'_>| part.name.ends_with(b"$**") || part.str().is_some_and(|kind| kind != "hashed");
     let is_stored_order = matches!(key[..], [only] if only.name == b"_id" && only.number() == Some(1))
         && !entry.is_capped()
         && index.get("collation").is_none();
 
-    let advice = if index.flag("sparse") || index.get("partialFilterExpression").is_some() || key.iter().any(is_special)
-    {
+    let omits_documents =
+        index.flag("sparse") || index.get("partialFilterExpression").is_some() || key.iter().any(is_special);
+    let advice = if omits_documents {
         "that index leaves out documents, so write a filter instead"
     } else if shows_order && !is_stored_order {
         "it would decide the order, so add a sort or omit it"
@@ -63,7 +65,7 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
 }
 
 /// Whether a hint has the name or the key of an index that is not hidden.
-fn is_named(index: &RawDocumentBuf, hint: Element<'_>) -> bool {
+fn matches_hint(index: &RawDocumentBuf, hint: Element<'_>) -> bool {
     let key = |value: Element<'_>| DocumentKey::of_id(value.kind, value.value);
     let mut fields = raw::elements(index.as_bytes()).flatten();
     !index.get_bool("hidden").unwrap_or(false)

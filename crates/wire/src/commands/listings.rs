@@ -13,7 +13,7 @@ use md5::{Digest, Md5};
 use super::{Command, status};
 use crate::catalog::{Kind, narrowest};
 use crate::error::Result;
-use crate::run::listed;
+use crate::run::stream_of;
 
 fn filter(command: &Command<'_>) -> Result<Filter> {
     Ok(Filter::parse(command.document("filter")?, &Collation::simple())?)
@@ -59,22 +59,22 @@ pub async fn collections(command: &Command<'_>) -> Result<RawDocumentBuf> {
     let filter = filter(command)?;
     let mut found = Vec::new();
     for (name, entry) in command.server.remote.catalog.database(command.database) {
-        let whole = entry.listed(&name.coll);
-        if filter.matches(whole.as_bytes())? {
+        let description = entry.describe(&name.coll);
+        if filter.matches(description.as_bytes())? {
             found.push(if command.flag("nameOnly") {
-                rawdoc! { "name": name.coll.as_str(), "type": whole.get_str("type")? }
+                rawdoc! { "name": name.coll.as_str(), "type": description.get_str("type")? }
             } else {
-                whole
+                description
             });
         }
     }
-    command.open_cursor("$cmd.listCollections", listed(found)).await
+    command.open_cursor("$cmd.listCollections", stream_of(found)).await
 }
 
 pub async fn indexes(command: &Command<'_>) -> Result<RawDocumentBuf> {
     let name = command.namespace()?;
-    let indexes = command.server.remote.catalog.stored(&name)?.indexes.clone();
-    command.open_cursor(&name.coll, listed(indexes)).await
+    let indexes = command.server.remote.catalog.require_collection(&name)?.indexes.clone();
+    command.open_cursor(&name.coll, stream_of(indexes)).await
 }
 
 pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf> {
@@ -131,14 +131,14 @@ pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
             continue;
         }
 
-        let run = command.run(catalog.collation(name))?;
+        let executor = command.executor(catalog.collation(name))?;
         let order = if entry.is_capped() && status::version(command.server)[0] >= 7 {
             Vec::new()
         } else {
-            vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?]
+            vec![Stage::sorting(&rawdoc! { "_id": 1 }, &executor.context)?]
         };
 
-        let mut documents = run.read(&name.coll, order)?;
+        let mut documents = executor.read(&name.coll, order)?;
         let mut hash = Md5::new();
         while let Some(document) = documents.try_next().await? {
             hash.update(&document);

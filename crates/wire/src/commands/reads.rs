@@ -7,12 +7,12 @@ use headwater_query::Context;
 use headwater_query::pipeline::{Collector, Stage, Transform};
 use tokio::time::Instant;
 
-use super::{Command, hint, read_only};
+use super::{Command, hint, read_only_error};
 use crate::catalog::narrowest;
 use crate::cursors::check_size;
 use crate::error::{Result, unsupported};
 use crate::plan::{Plan, Source};
-use crate::run::Run;
+use crate::run::Executor;
 
 /// The options that need an index or a live collection.
 const UNSUPPORTED_OPTIONS: [&str; 7] = [
@@ -30,14 +30,17 @@ pub async fn documents(command: &Command<'_>) -> Result<RawDocumentBuf> {
     if command.flag("explain") {
         return describe_plan(command, false).await;
     }
-    let (run, plan) = plan_command(command)?;
-    command.open_cursor(command.text(command.name)?, run.start(plan)?).await
+    let (executor, plan) = plan_command(command)?;
+    command
+        .open_cursor(command.text(command.name)?, executor.start(plan)?)
+        .await
 }
 
 /// `count` and `distinct`, whose last stage produces the reply.
 pub async fn one_result(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (run, plan) = plan_command(command)?;
-    let Some(reply) = run.start(plan)?.try_next().await? else {
+    let (executor, plan) = plan_command(command)?;
+    let Some(reply) = executor.start(plan)?.try_next().await? else {
+        // The stage of `count` has no result if no document matches.
         return Ok(rawdoc! { "n": 0 });
     };
     check_size(&reply)?;
@@ -72,7 +75,7 @@ pub async fn explain(command: &Command<'_>) -> Result<RawDocumentBuf> {
 
 /// Describes the daemon's part of a plan, in the terms of a clustered collection.
 async fn describe_plan(command: &Command<'_>, executes: bool) -> Result<RawDocumentBuf> {
-    let (run, plan) = plan_command(command)?;
+    let (executor, plan) = plan_command(command)?;
     let mut stage = match &plan.source {
         Source::Scan(scan) | Source::Count(scan, _) => rawdoc! {
             "stage": if scan.is_by_id { "CLUSTERED_IXSCAN" } else { "COLLSCAN" },
@@ -88,7 +91,7 @@ async fn describe_plan(command: &Command<'_>, executes: bool) -> Result<RawDocum
 
     if executes {
         let began = Instant::now();
-        let mut documents = run.start(plan)?;
+        let mut documents = executor.start(plan)?;
         let mut count = 0;
         while documents.try_next().await?.is_some() {
             count += 1;
@@ -106,23 +109,24 @@ async fn describe_plan(command: &Command<'_>, executes: bool) -> Result<RawDocum
     Ok(reply)
 }
 
-fn plan_command(command: &Command<'_>) -> Result<(Run, Plan)> {
+fn plan_command(command: &Command<'_>) -> Result<(Executor, Plan)> {
     check_options(command)?;
 
-    // An aggregation of a whole database has no collection. That error waits, so that the one for its first stage comes first.
+    // `{aggregate: 1}` names no collection. That error is returned only after the stages are parsed, since an error that names
+    // the unsupported stage helps more.
     let name = command.namespace();
-    let run = command.run(match (command.document("collation")?, &name) {
+    let executor = command.executor(match (command.document("collation")?, &name) {
         (given, Ok(name)) if given.is_empty() => command.server.remote.catalog.collation(name),
         (given, _) => given.to_owned(),
     })?;
 
-    let stages = stages(command, &run.context)?;
+    let stages = stages(command, &executor.context)?;
     let name = name?;
     let shows_order = command.name != "count" && hint::shows_order(&stages);
-    let plan = run.plan(&name.coll, stages)?;
-    // The stages of a view come before those of the command.
+    let plan = executor.plan(&name.coll, stages)?;
+    // The stages of a view run first and are not examined, so a view is assumed to show the order.
     hint::check(command, &plan.collection, shows_order || plan.collection != name)?;
-    Ok((run, plan))
+    Ok((executor, plan))
 }
 
 fn check_options(command: &Command<'_>) -> Result<()> {
@@ -138,7 +142,7 @@ fn check_options(command: &Command<'_>) -> Result<()> {
         ));
     }
 
-    // `number` fails for a negative one.
+    // `number` fails for a negative number, such as that of `{$natural: -1}`.
     let is_reversed = |name: &str| {
         command
             .nested(name)
@@ -164,7 +168,8 @@ fn stages(command: &Command<'_>, context: &Context) -> Result<Vec<Stage>> {
             let projection = command.document("projection")?;
             stages.push(matching("filter")?);
             // `{$natural: 1}` alone is the order of the scan, and needs no sort.
-            if sort.iter().count() > usize::from(command.nested("sort")?.flag("$natural")) {
+            let natural_fields = usize::from(command.nested("sort")?.flag("$natural"));
+            if sort.iter().count() > natural_fields {
                 stages.push(Stage::sorting(sort, context)?);
             }
             stages.extend(page.into_iter().flatten());
@@ -187,7 +192,7 @@ fn stages(command: &Command<'_>, context: &Context) -> Result<Vec<Stage>> {
                 .filter_map(|stage| stage.ok()?.document())
                 .flat_map(raw::elements);
             if fields.any(|field| field.is_ok_and(|field| matches!(field.name, b"$out" | b"$merge"))) {
-                return Err(read_only(command, "aggregate with $out or $merge"));
+                return Err(read_only_error(command, "aggregate with $out or $merge"));
             }
             stages = Stage::parse_all(pipeline, context)?;
         }
