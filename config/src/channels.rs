@@ -202,8 +202,8 @@ fn header(text: &str) -> Result<Option<(String, Secret)>, String> {
         return Ok(None);
     }
 
-    let is_of_name = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
-    let is_of_value = |c: char| c == ' ' || c.is_ascii_graphic();
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
+    let is_value_char = |c: char| c == ' ' || c.is_ascii_graphic();
     let parts = text.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
     match parts {
         Some((name, _)) if OWN_HEADERS.contains(&name.to_ascii_lowercase().as_str()) => {
@@ -212,8 +212,8 @@ fn header(text: &str) -> Result<Option<(String, Secret)>, String> {
         Some((name, value))
             if !name.is_empty()
                 && !value.is_empty()
-                && name.chars().all(is_of_name)
-                && value.chars().all(is_of_value) =>
+                && name.chars().all(is_name_char)
+                && value.chars().all(is_value_char) =>
         {
             Ok(Some((name.to_owned(), Secret::new(value))))
         }
@@ -236,11 +236,11 @@ fn pager_duty_key(text: &str) -> Result<Option<Secret>, String> {
 /// One e-mail address without a display name.
 fn address(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| !c.is_whitespace() && !c.is_control() && !"<>()[]\\,;:\"@".contains(c);
-    let fits = text.split_once('@').is_some_and(|(user, domain)| {
+    let is_valid = text.split_once('@').is_some_and(|(user, domain)| {
         let is_valid_part = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
         is_valid_part(user) && is_valid_part(domain) && text.len() <= ADDRESS_MAX_BYTES
     });
-    if fits {
+    if is_valid {
         Ok(text.to_owned())
     } else {
         Err(format!(
@@ -290,9 +290,9 @@ fn smtp(text: &str) -> Result<Smtp, String> {
         _ => (server, default_port),
     };
 
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host = match bare {
-        Some(bare) if bare.parse::<IpAddr>().is_ok() => bare,
+    let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let host = match in_brackets {
+        Some(in_brackets) if in_brackets.parse::<IpAddr>().is_ok() => in_brackets,
         None if !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/?#:[]".contains(c)) => host,
         _ => return Err(usage()),
     };
@@ -302,6 +302,7 @@ fn smtp(text: &str) -> Result<Smtp, String> {
         port,
         encryption: match (is_implicit, &login) {
             (true, _) => Encryption::Implicit,
+            // A password must not cross the network without TLS.
             (false, Some(_)) if !is_loopback(host) => Encryption::Required,
             (false, _) => Encryption::Offered,
         },
@@ -311,12 +312,12 @@ fn smtp(text: &str) -> Result<Smtp, String> {
 
 /// `USER:PASSWORD`, percent-encoded.
 fn login(text: &str) -> Option<(String, Secret)> {
-    let decoded = |part: &str| {
+    let decode = |part: &str| {
         let text = percent_decode_str(part).decode_utf8().ok()?.into_owned();
         (!text.is_empty() && !text.contains(char::is_control)).then_some(text)
     };
     let (user, password) = text.split_once(':')?;
-    Some((decoded(user)?, Secret(decoded(password)?)))
+    Some((decode(user)?, Secret(decode(password)?)))
 }
 
 /// Whether data sent to a host stay on this machine.

@@ -48,7 +48,7 @@ pub fn written_copies(text: &str) -> Result<Vec<WrittenCopy>, String> {
 pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
     let mut all: Vec<CopySettings> = Vec::new();
     for (number, entry) in (1..).zip(written_copies(text)?) {
-        let copy = checked(entry).map_err(|error| format!("entry {number}: {error}"))?;
+        let copy = parse_entry(entry).map_err(|error| format!("entry {number}: {error}"))?;
         if all.iter().any(|other| other.name == copy.name || other.uri == copy.uri) {
             return Err(format!(
                 "entry {number} repeats the name or the store of an earlier entry"
@@ -66,7 +66,7 @@ pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
     }
 }
 
-fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
+fn parse_entry(entry: WrittenCopy) -> Result<CopySettings, String> {
     let name = DeploymentName::new(written::value(&entry.name));
     let name = name.map_err(|_| "its name must follow the rules for deployment names, such as vault or site-2")?;
 

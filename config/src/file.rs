@@ -23,7 +23,7 @@ pub struct FileValue {
 
 /// Parses a file into values by path. `name` is only used in errors.
 pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>, SettingsError> {
-    let found: Option<Found> = yaml::read(text).map_err(|fault| SettingsError::Syntax {
+    let found: Option<FileEntries> = yaml::read(text).map_err(|fault| SettingsError::Syntax {
         file: name.to_owned(),
         fault,
     })?;
@@ -38,7 +38,7 @@ pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>
             } else {
                 nearest(&path, KEYS.iter().map(Key::section))
             };
-            return Err(unknown(format!("{name}:{line}"), &path, meant));
+            return Err(unknown_key_error(format!("{name}:{line}"), &path, meant));
         };
 
         if let Some(value) = value
@@ -55,9 +55,9 @@ pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>
 }
 
 /// Values by path, in the order of the file; an unknown path has no value.
-struct Found(Vec<(String, Option<FileValue>)>);
+struct FileEntries(Vec<(String, Option<FileValue>)>);
 
-impl<'de> Deserialize<'de> for Found {
+impl<'de> Deserialize<'de> for FileEntries {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut found = Vec::new();
         let whole = Section {
@@ -65,7 +65,7 @@ impl<'de> Deserialize<'de> for Found {
             found: &mut found,
         };
         whole.deserialize(deserializer)?;
-        Ok(Found(found))
+        Ok(FileEntries(found))
     }
 }
 
@@ -77,11 +77,11 @@ struct Section<'a> {
 }
 
 /// A list of texts, joined with commas, or a single text as in other settings.
-struct Several(String);
+struct JoinedList(String);
 
-impl<'de> Deserialize<'de> for Several {
+impl<'de> Deserialize<'de> for JoinedList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(TextOrList).map(Several)
+        deserializer.deserialize_any(TextOrList).map(JoinedList)
     }
 }
 
@@ -167,7 +167,7 @@ fn next_value<'de, A: MapAccess<'de>>(entries: &mut A, path: &str) -> Result<Opt
     let written = |text: String, line: u64| FileValue { text, line };
 
     if [CLUSTER_JOIN.path, ALERTS_EMAIL.path].contains(&path) {
-        let list = entries.next_value::<Option<Spanned<Several>>>()?;
+        let list = entries.next_value::<Option<Spanned<JoinedList>>>()?;
         return Ok(list.map(|found| written(found.value.0, found.referenced.line())));
     }
 
@@ -185,7 +185,7 @@ fn next_value<'de, A: MapAccess<'de>>(entries: &mut A, path: &str) -> Result<Opt
     Ok(text.map(|found| written(found.value, found.referenced.line())))
 }
 
-/// The line of a key, counted from 1.
+/// The first line that begins with this key, counted from 1; 1 if there is none.
 fn line_of(text: &str, key: &str) -> u64 {
     let at = text
         .lines()
@@ -193,7 +193,7 @@ fn line_of(text: &str, key: &str) -> u64 {
     at.map_or(1, |n| n as u64 + 1)
 }
 
-fn unknown(origin: String, key: &str, meant: Option<&str>) -> SettingsError {
+fn unknown_key_error(origin: String, key: &str, meant: Option<&str>) -> SettingsError {
     SettingsError::UnknownKey {
         origin,
         key: yaml::without_uris(key),

@@ -14,8 +14,8 @@ use crate::copies::written_copies;
 use crate::file::FileValue;
 use crate::keys::{ENCRYPTION_MASTER_KEY_FILE, STORE_COPIES, STORE_OPLOG_URI, STORE_SYNC_URI, STORE_URI};
 
-/// The line of a settings file that rules out the working directory, which may have other files of the same names. It is a comment,
-/// so that earlier releases can read such a file too.
+/// In a settings file with this line, paths are always relative to that file, even if the working directory has files of the same
+/// names. It is a comment, so that earlier releases can read such a file too.
 pub const SELF_CONTAINED: &str = "# headwater: files are beside this one";
 
 /// Rewrites the options of a URI that name files. `change` gets the name and the path of each, and returns a new path or `None`.
@@ -24,7 +24,7 @@ pub fn with_files(uri: &str, mut change: impl FnMut(&str, &str) -> Option<String
         return uri.to_owned();
     };
 
-    let mut changed = |option: &str| {
+    let mut rewrite = |option: &str| {
         let (name, path) = option.split_once('=').filter(|(name, _)| names_file(name))?;
         let path = change(name, &percent_decode_str(path).decode_utf8_lossy())?;
         let escaped = const { &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_') };
@@ -32,7 +32,7 @@ pub fn with_files(uri: &str, mut change: impl FnMut(&str, &str) -> Option<String
     };
     let options = options
         .split('&')
-        .map(|option| changed(option).unwrap_or_else(|| option.to_owned()));
+        .map(|option| rewrite(option).unwrap_or_else(|| option.to_owned()));
     format!("{address}?{}", Vec::from_iter(options).join("&"))
 }
 
@@ -49,31 +49,32 @@ pub(crate) fn locate(
     exists: &dyn Fn(&Path) -> bool,
 ) {
     let is_self_contained = text.lines().any(|line| line.trim() == SELF_CONTAINED);
-    let beside = |path: &str| {
-        let beside = Path::new(name).parent()?.join(path);
-        let is_meant = is_self_contained || !exists(Path::new(path)) && exists(&beside);
-        (is_meant && !path.is_empty()).then(|| beside.display().to_string())
+    // The path relative to the settings file, or `None` if it stays as written.
+    let relocate = |path: &str| {
+        let beside_settings = Path::new(name).parent()?.join(path);
+        let is_meant = is_self_contained || (!exists(Path::new(path)) && exists(&beside_settings));
+        (is_meant && !path.is_empty()).then(|| beside_settings.display().to_string())
     };
-    let located = |uri: &str| with_files(written::value(uri), |_, path| beside(path));
+    let relocate_in_uri = |uri: &str| with_files(written::value(uri), |_, path| relocate(path));
 
     if let Some(value) = values.get_mut(ENCRYPTION_MASTER_KEY_FILE.path)
-        && let Some(path) = beside(written::value(&value.text))
+        && let Some(path) = relocate(written::value(&value.text))
     {
         value.text = path;
     }
 
     for key in [STORE_URI, STORE_OPLOG_URI, STORE_SYNC_URI] {
         if let Some(value) = values.get_mut(key.path) {
-            value.text = located(&value.text);
+            value.text = relocate_in_uri(&value.text);
         }
     }
 
-    // A list that cannot be read is reported when its setting is.
+    // An invalid list is skipped here. Its error is reported when the setting is parsed.
     if let Some(value) = values.get_mut(STORE_COPIES.path)
         && let Ok(mut copies) = written_copies(&value.text)
     {
         for copy in &mut copies {
-            copy.uri = located(&copy.uri);
+            copy.uri = relocate_in_uri(&copy.uri);
         }
         value.text = serde_json::json!(copies).to_string();
     }

@@ -45,7 +45,7 @@ pub fn milliseconds(text: &str) -> Result<u64, InvalidQuantity> {
 /// Adds up parts such as `1h` and `30m`. Each unit must be smaller than the one before, and there must be at least one.
 fn sum_of_parts(mut rest: &str) -> Option<u64> {
     let mut sum = 0_u64;
-    let mut finer_than = u64::MAX;
+    let mut previous_unit_ms = u64::MAX;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let (number, tail) = rest.split_at(digits);
@@ -53,12 +53,12 @@ fn sum_of_parts(mut rest: &str) -> Option<u64> {
         let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
         let (name, tail) = tail.split_at(letters);
 
-        let size = unit(&TIME_UNITS, name).filter(|size| *size < finer_than)?;
+        let size = unit(&TIME_UNITS, name).filter(|size| *size < previous_unit_ms)?;
         sum = sum.checked_add(number.parse::<u64>().ok()?.checked_mul(size)?)?;
-        finer_than = size;
+        previous_unit_ms = size;
         rest = tail.trim_start();
     }
-    (finer_than != u64::MAX).then_some(sum)
+    (previous_unit_ms != u64::MAX).then_some(sum)
 }
 
 /// Parses a byte count.

@@ -264,7 +264,7 @@ impl Settings {
     }
 }
 
-/// The setting that `headwater agent` has, [`Settings::agent_read_rate`]. Those of a daemon may be missing or wrong.
+/// Reads only [`Settings::agent_read_rate`], for `headwater agent`. It succeeds even if the settings of a daemon are wrong.
 pub fn agent_read_rate(sources: &Sources<'_>) -> Result<Option<u64>, SettingsError> {
     read_rate(&Lookup::new(sources)?)
 }
@@ -363,7 +363,7 @@ fn tls(lookup: &Lookup<'_>) -> Result<Option<Tls>, SettingsError> {
         (key, _) => Ok(key),
     })?;
 
-    // The error points to the certificate, because the key is not set anywhere.
+    // `certFile` is looked up again so that the error for a missing `keyFile` has a line to point to.
     lookup.get(keys::NET_TLS_CERT_FILE, None, |text| match (path_if_any(text)?, &key) {
         (None, _) => Ok(None),
         (Some(_), None) => Err("keyFile is missing".to_owned()),
@@ -394,8 +394,8 @@ fn entry_count(text: &str) -> Result<u64, String> {
 
 fn percent(text: &str) -> Result<u64, String> {
     let number = text.strip_suffix('%').unwrap_or(text).trim().parse();
-    let fits = number.ok().filter(|number| *number <= 100);
-    fits.ok_or_else(|| format!("{text:?} is not a percentage from 0% to 100%"))
+    let in_range = number.ok().filter(|number| *number <= 100);
+    in_range.ok_or_else(|| format!("{text:?} is not a percentage from 0% to 100%"))
 }
 
 fn store_if_any(text: &str) -> Result<Option<StoreUri>, String> {
@@ -416,10 +416,10 @@ fn peers(text: &str) -> Result<Vec<String>, String> {
     parts
         .map(|part| {
             let bare = written::http(part).map_or(part, |(_, rest)| rest).trim_end_matches('/');
-            let fits = bare.rsplit_once(':').is_some_and(|(host, port)| {
+            let is_valid = bare.rsplit_once(':').is_some_and(|(host, port)| {
                 !host.is_empty() && !host.contains(['/', '@', ' ']) && port.parse::<u16>().is_ok_and(|port| port > 0)
             });
-            if fits {
+            if is_valid {
                 Ok(bare.to_owned())
             } else {
                 Err(format!("{part:?} is not HOST:PORT; use, for example, backup1:7480"))
@@ -446,6 +446,7 @@ pub(crate) fn time_between(text: &str, least: &str, most: &str) -> Result<u64, S
     }
 }
 
+/// Looks up a duration from `least` to 52 weeks, in seconds.
 fn seconds(lookup: &Lookup<'_>, key: Key, default: u64, least: &str) -> Result<u64, SettingsError> {
     lookup.get(key, default, |text| Ok(time_between(text, least, "52w")? / 1000))
 }
@@ -486,8 +487,8 @@ fn size(text: &str) -> Result<usize, String> {
     let least = MIB;
     let most = 64_usize << 30;
     let value = bytes(text).map_err(|error| error.to_string())?;
-    let fits = usize::try_from(value).ok().filter(|v| (least..=most).contains(v));
-    fits.ok_or_else(|| format!("{text} is outside {} to {} KiB", least >> 10, most >> 10))
+    let in_range = usize::try_from(value).ok().filter(|v| (least..=most).contains(v));
+    in_range.ok_or_else(|| format!("{text} is outside {} to {} KiB", least >> 10, most >> 10))
 }
 
 #[cfg(test)]
