@@ -18,14 +18,14 @@ use crate::exit::Exit;
 use crate::failure::{CommandError, Outcome, innermost};
 
 /// Every release answers here quickly, for every key of a user, and says which releases its daemons run.
-const CLUSTER: &str = "/api/v1/cluster";
+const CLUSTER_PATH: &str = "/api/v1/cluster";
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// A connection counts as broken if the service sends nothing for so long while the command waits for it. The `read_timeout` of
 /// the HTTP client would also count the time in which the command waits for the reader of its output.
 const SILENCE_DEADLINE: Duration = Duration::from_secs(120);
 /// How long a request that changes nothing waits for the answer to begin before the next address is tried, if there is one.
-const TURN_DEADLINE: Duration = Duration::from_secs(5);
+const NEXT_ADDRESS_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a request whose answer was lost is repeated, and the pause before each repetition.
 const REPEAT_FOR: Duration = Duration::from_secs(60);
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
@@ -104,20 +104,25 @@ impl Client {
 
     /// Whether the daemons have a feature, for a command that can do without it and says so.
     pub async fn has(&self, feature: Feature) -> Outcome<bool> {
-        Ok(self.is_of_own_process || self.get::<ClusterView>(CLUSTER).await?.running_level().has(feature))
+        Ok(self.is_of_own_process
+            || self
+                .get::<ClusterView>(CLUSTER_PATH)
+                .await?
+                .running_level()
+                .has(feature))
     }
 
-    /// Fails if a daemon is too old. Every request is checked anyway; this is for a command that must not stop between two.
+    /// Fails if a daemon is too old. Each request checks its own needs; this lets a command check those of several before the first.
     pub async fn require(&self, needs: &Needs) -> Outcome {
         if needs.is_empty() {
             return Ok(());
         }
-        reject_if_too_old(needs, &self.get(CLUSTER).await?)
+        reject_if_too_old(needs, &self.get(CLUSTER_PATH).await?)
     }
 
     /// Sends a GET request that takes long, to the first address that answers a quick one.
     pub async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        let quick = self.stream(CLUSTER).await?;
+        let quick = self.stream(CLUSTER_PATH).await?;
         let mut client = self.clone();
         client.access.services = vec![quick.url().origin().ascii_serialization()];
         client.get(path).await
@@ -139,6 +144,7 @@ impl Client {
                 unanswered_since.get_or_insert_with(Instant::now);
             }
 
+            // A request is repeated only after an answer was lost. Before that, every error is final.
             let is_over = unanswered_since.is_none_or(|since| since.elapsed() >= REPEAT_FOR);
             if is_over || !matches!(failure.exit, Exit::Unreachable | Exit::Retry) {
                 return answer;
@@ -202,9 +208,13 @@ impl Client {
         let services = &self.access.services;
         for (number, service) in services.iter().enumerate() {
             let has_next = number + 1 < services.len();
-            // Each address is asked for itself, since nothing proves that all belong to one cluster.
+            // The releases are checked at each address, since nothing proves that all belong to one cluster.
             if !needs.is_empty() && !self.is_of_own_process {
-                let deadline = if has_next { TURN_DEADLINE } else { SILENCE_DEADLINE };
+                let deadline = if has_next {
+                    NEXT_ADDRESS_DEADLINE
+                } else {
+                    SILENCE_DEADLINE
+                };
                 match self.cluster_at(service, deadline).await {
                     Ok(cluster) => reject_if_too_old(needs, &cluster)?,
                     Err(error) if matches!(error.exit, Exit::Unreachable | Exit::Retry) => {
@@ -226,20 +236,24 @@ impl Client {
 
             // A GET changes nothing, so the next address may get it even if this one has received it.
             let may_try_next = has_next && method == Method::GET;
-            let deadline = if may_try_next { TURN_DEADLINE } else { SILENCE_DEADLINE };
+            let deadline = if may_try_next {
+                NEXT_ADDRESS_DEADLINE
+            } else {
+                SILENCE_DEADLINE
+            };
             let sent = match tokio::time::timeout(deadline, request.send()).await {
                 Ok(sent) => sent,
                 Err(_) if may_try_next => continue,
-                Err(_) => return Err(silent()),
+                Err(_) => return Err(silence_error()),
             };
 
             last_error = match sent {
-                Err(error) if may_try_next => broken(&error),
+                Err(error) if may_try_next => broken_connection_error(&error),
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => error_of(response).await,
                 Ok(response) => return Err(error_of(response).await),
-                Err(error) if error.is_connect() => unreachable(service, &error),
-                Err(error) => return Err(broken(&error)),
+                Err(error) if error.is_connect() => connect_error(service, &error),
+                Err(error) => return Err(broken_connection_error(&error)),
             };
         }
         Err(last_error)
@@ -248,13 +262,13 @@ impl Client {
     async fn cluster_at(&self, service: &str, deadline: Duration) -> Outcome<ClusterView> {
         let request = self
             .http
-            .get(format!("{service}{CLUSTER}"))
+            .get(format!("{service}{CLUSTER_PATH}"))
             .bearer_auth(&self.access.key);
         match request.timeout(deadline).send().await {
             Ok(response) if response.status().is_success() => read(response).await,
             Ok(response) => Err(error_of(response).await),
-            Err(error) if error.is_connect() => Err(unreachable(service, &error)),
-            Err(error) => Err(broken(&error)),
+            Err(error) if error.is_connect() => Err(connect_error(service, &error)),
+            Err(error) => Err(broken_connection_error(&error)),
         }
     }
 }
@@ -276,7 +290,9 @@ fn reject_if_too_old(needs: &Needs, cluster: &ClusterView) -> Outcome {
 /// The next piece of an answer; `None` at its end.
 pub async fn next_piece(response: &mut Response) -> Outcome<Option<Bytes>> {
     let piece = tokio::time::timeout(SILENCE_DEADLINE, response.chunk()).await;
-    piece.map_err(|_| silent())?.map_err(|error| broken(&error))
+    piece
+        .map_err(|_| silence_error())?
+        .map_err(|error| broken_connection_error(&error))
 }
 
 async fn body(mut response: Response) -> Outcome<Vec<u8>> {
@@ -312,7 +328,7 @@ async fn error_of(response: Response) -> CommandError {
     }
 }
 
-fn unreachable(service: &str, error: &reqwest::Error) -> CommandError {
+fn connect_error(service: &str, error: &reqwest::Error) -> CommandError {
     let reason = innermost(error);
     let help = match reason.as_str() {
         reason if reason.contains("certificate") => {
@@ -325,15 +341,15 @@ fn unreachable(service: &str, error: &reqwest::Error) -> CommandError {
 }
 
 /// The failure of a connection that broke after the request was sent: it is unknown whether the service carried it out.
-fn broken(error: &reqwest::Error) -> CommandError {
-    unanswered(&innermost(error))
+fn broken_connection_error(error: &reqwest::Error) -> CommandError {
+    lost_answer_error(&innermost(error))
 }
 
-fn silent() -> CommandError {
-    unanswered(&format!("no data was received for {} s", SILENCE_DEADLINE.as_secs()))
+fn silence_error() -> CommandError {
+    lost_answer_error(&format!("no data was received for {} s", SILENCE_DEADLINE.as_secs()))
 }
 
-fn unanswered(reason: &str) -> CommandError {
+fn lost_answer_error(reason: &str) -> CommandError {
     let message = format!("the connection to the service was lost: {reason}");
     let failure = CommandError {
         is_unanswered: true,

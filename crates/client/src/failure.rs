@@ -27,7 +27,7 @@ pub struct CommandError {
 pub type Outcome<T = ()> = Result<T, CommandError>;
 
 impl CommandError {
-    /// A failure without advice.
+    /// An error without advice.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         CommandError {
             exit,
@@ -101,18 +101,18 @@ pub fn exit_of(kind: RequestErrorKind) -> Exit {
 impl From<RequestError> for CommandError {
     fn from(error: RequestError) -> Self {
         let kind = error.kind;
-        let failure = CommandError {
+        let command_error = CommandError {
             still_planning: error.still_planning,
             ..CommandError::new(exit_of(kind), error.message)
         };
-        match failure.exit {
-            Exit::Auth if kind == RequestErrorKind::Forbidden => failure
+        match command_error.exit {
+            Exit::Auth if kind == RequestErrorKind::Forbidden => command_error
                 .help("use a key that has this permission; `headwater access create NAME --role ROLE` creates one"),
-            Exit::Auth => failure.help("pass the key with --key-file or HEADWATER_KEY_FILE"),
-            Exit::NotRestorable => failure.help("`headwater timeline NAME` shows what can be restored"),
-            Exit::Retry => failure.help("run the same command again later"),
-            Exit::Failed => failure.help("see the daemon's log for details"),
-            _ => failure,
+            Exit::Auth => command_error.help("pass the key with --key-file or HEADWATER_KEY_FILE"),
+            Exit::NotRestorable => command_error.help("`headwater timeline NAME` shows what can be restored"),
+            Exit::Retry => command_error.help("run the same command again later"),
+            Exit::Failed => command_error.help("see the daemon's log for details"),
+            _ => command_error,
         }
     }
 }
@@ -129,7 +129,7 @@ impl From<SettingsError> for CommandError {
     }
 }
 
-/// The failure for an error with a file.
+/// The error for a file operation. `doing` is a verb, such as "read".
 pub fn file_error(doing: &str, path: &std::path::Path, error: &std::io::Error) -> CommandError {
     CommandError::new(Exit::Failed, format!("cannot {doing} {}: {error}", path.display()))
 }

@@ -19,7 +19,7 @@ use crate::failure::innermost;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest that any call waits, whatever deadline its caller set.
 const CALL_DEADLINE: Duration = Duration::from_secs(120);
-/// What a node with another cluster key does.
+/// The end of the messages about a node that has another cluster key.
 const KEY_REJECTED: &str = "rejects this node's cluster key: start all daemons with the same --cluster-key";
 
 /// A client for requests to other daemons. Clones share their state.
@@ -32,7 +32,7 @@ struct Inner {
     host: Host,
     key: ClusterKey,
     /// The cluster and the number of this node; unknown until it has joined.
-    home: OnceLock<(String, u64)>,
+    identity: OnceLock<(String, u64)>,
     addresses: Addresses,
     /// Nodes that rejected the cluster's key at the last call, so that the log says it once for each.
     rejecting: Mutex<BTreeSet<String>>,
@@ -60,7 +60,7 @@ impl HttpTransport {
             scheme: if tls.is_some() { "https" } else { "http" },
             host,
             key,
-            home: OnceLock::new(),
+            identity: OnceLock::new(),
             addresses: Addresses::default(),
             rejecting: Mutex::default(),
         })))
@@ -69,7 +69,7 @@ impl HttpTransport {
 
 impl Network for HttpTransport {
     fn set_identity(&self, cluster: &str, node: u64) {
-        let _ = self.0.home.set((cluster.to_owned(), node));
+        let _ = self.0.identity.set((cluster.to_owned(), node));
     }
 
     fn addresses(&self) -> &Addresses {
@@ -83,7 +83,7 @@ impl Inner {
         let failed = |reason: String| TransportError::Unreachable { peer, reason };
         let mut nonce = [0; 16];
         self.host.entropy.fill(&mut nonce);
-        let envelope = Envelope::new(self.home.get(), peer, kind, nonce);
+        let envelope = Envelope::new(self.identity.get(), peer, kind, nonce);
 
         // A heartbeat must not wait for a disk, so it takes the client with the CA certificates that were read last.
         let mut request = self
@@ -94,8 +94,8 @@ impl Inner {
             request = request.header(name, value);
         }
 
-        let sent = request.body(body).send().await;
-        let sent = sent.map_err(|error| {
+        let response = request.body(body).send().await;
+        let response = response.map_err(|error| {
             if is_refused(&error) {
                 TransportError::Refused(peer)
             } else {
@@ -103,10 +103,13 @@ impl Inner {
             }
         })?;
 
-        let status = sent.status();
-        let seal = sent.headers().get(internal::SEAL).and_then(|seal| seal.to_str().ok());
+        let status = response.status();
+        let seal = response
+            .headers()
+            .get(internal::SEAL)
+            .and_then(|seal| seal.to_str().ok());
         let seal = seal.map(str::to_owned);
-        let answer = sent.bytes().await.map_err(|error| failed(innermost(&error)))?;
+        let answer = response.bytes().await.map_err(|error| failed(innermost(&error)))?;
 
         match seal {
             Some(seal) if status.is_success() && self.key.is_answer(&nonce, &answer, &seal) => {

@@ -40,9 +40,9 @@ pub struct Email {
 }
 
 impl Email {
-    /// Creates the channels; none connects yet. With TLS, the mail server needs a certificate of an authority that the
+    /// Creates one channel for each recipient; none connects yet. With TLS, the mail server needs a certificate of an authority that the
     /// system trusts, or of one of `authorities`.
-    pub fn each(
+    pub fn for_recipients(
         settings: &channels::Email,
         authorities: &Authorities,
         own_name: &str,

@@ -59,14 +59,17 @@ impl Endpoint {
         let secured = ca_certificates::is_secured(url.reveal())
             || proxy.is_some_and(|proxy| ca_certificates::is_secured(proxy.reveal()));
         // The library's error may repeat the address, so it is dropped.
-        let Ok(through) = proxy.map(|proxy| Proxy::all(proxy.reveal())).transpose() else {
+        let Ok(parsed_proxy) = proxy.map(|proxy| Proxy::all(proxy.reveal())).transpose() else {
             bail!("alerts.webhookProxy is not a valid address; write http://HOST:PORT");
         };
 
         let http = authorities
             .map(move |pem| {
                 let builder = reqwest::Client::builder().no_proxy();
-                let builder = through.iter().cloned().fold(builder, reqwest::ClientBuilder::proxy);
+                let builder = parsed_proxy
+                    .iter()
+                    .cloned()
+                    .fold(builder, reqwest::ClientBuilder::proxy);
                 ca_certificates::with_extra_ca(builder, secured, pem.as_deref())?
                     .timeout(DEADLINE)
                     .redirect(reqwest::redirect::Policy::none())
@@ -156,6 +159,7 @@ impl Endpoint {
             Err(NotifyError {
                 why: explain(&Answer::new(status, &String::from_utf8_lossy(&text))),
                 pause: pause.map(Duration::from_secs),
+                // Bad Request, Content Too Large and Unprocessable Content are about this message, and not about the channel.
                 is_rejection: matches!(status.as_u16(), 400 | 413 | 422),
             })
         }

@@ -54,7 +54,7 @@ pub fn channels(
         }));
     }
     if let Some(email) = &settings.email {
-        for recipient in Email::each(email, authorities, own_name, &host.clock)? {
+        for recipient in Email::for_recipients(email, authorities, own_name, &host.clock)? {
             found.push(Arc::new(recipient));
         }
     }

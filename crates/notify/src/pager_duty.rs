@@ -31,20 +31,20 @@ impl Channel for PagerDuty {
     }
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
-        let first = self.endpoint.post(&event(alert, self.key.reveal()), explain);
+        let send_event = self.endpoint.post(&event(alert, self.key.reveal()), explain);
         if alert.kind != AlertKind::Test {
-            return first.boxed();
+            return send_event.boxed();
         }
 
         // A test has no end of its own, so its incident is resolved at once.
-        let over = AlertView {
+        let ended = AlertView {
             event: AlertEvent::End,
             ..alert.clone()
         };
-        let second = self.endpoint.post(&event(&over, self.key.reveal()), explain);
+        let send_end = self.endpoint.post(&event(&ended, self.key.reveal()), explain);
         async move {
-            first.await?;
-            second.await
+            send_event.await?;
+            send_end.await
         }
         .boxed()
     }

@@ -30,12 +30,12 @@ impl Channel for Slack {
 /// The payload for an incoming webhook. Without `mrkdwn`, asterisks and the like in texts of users stay as they are.
 fn message(alert: &AlertView) -> Value {
     let Notification { title, body } = notification(alert);
-    json!({ "text": escaped(&format!("{title}\n{body}")), "mrkdwn": false })
+    json!({ "text": escape_and_shorten(&format!("{title}\n{body}")), "mrkdwn": false })
 }
 
 /// Escapes the three characters that have a meaning in Slack, as in `<!channel>`. A text that is too long is shortened, but
 /// never within an escape.
-fn escaped(text: &str) -> String {
+fn escape_and_shorten(text: &str) -> String {
     let escape = |c: char| match c {
         '&' => "&amp;".to_owned(),
         '<' => "&lt;".to_owned(),
@@ -106,14 +106,17 @@ mod tests {
 
     #[test]
     fn a_long_text_is_truncated_but_never_within_an_escape() {
-        let text = escaped(&"<".repeat(2_000));
+        let text = escape_and_shorten(&"<".repeat(2_000));
         assert!(
             text.chars().count() <= TEXT_MAX_CHARS && text.len() > TEXT_MAX_CHARS - 10,
             "{}",
             text.len()
         );
         assert_eq!(text.replace("&lt;", ""), "…");
-        assert_eq!(escaped(&"a".repeat(TEXT_MAX_CHARS - 1)), "a".repeat(TEXT_MAX_CHARS - 1));
+        assert_eq!(
+            escape_and_shorten(&"a".repeat(TEXT_MAX_CHARS - 1)),
+            "a".repeat(TEXT_MAX_CHARS - 1)
+        );
     }
 
     #[test]
