@@ -107,7 +107,7 @@ pub const TARGET: Names = Names {
 impl Names {
     /// Adds the password if the connection string has a user without one: asks for it at a terminal, and fails in scripts.
     pub fn with_password(&self, uri: String) -> Outcome<String> {
-        let Some(user) = headwater_mongo::lacks_password(&uri) else {
+        let Some(user) = headwater_mongo::user_without_password(&uri) else {
             return Ok(uri);
         };
         if !std::io::stdin().is_terminal() {

@@ -12,31 +12,31 @@ use pem::Pem;
 /// distribution. `None` if there is none, as in small containers.
 pub fn file() -> Option<PathBuf> {
     match std::env::var_os("SSL_CERT_DIR") {
-        Some(directories) if !directories.is_empty() => gathered().or_else(|| openssl_probe::probe().cert_file),
+        Some(directories) if !directories.is_empty() => write_bundle().or_else(|| openssl_probe::probe().cert_file),
         _ => openssl_probe::probe().cert_file,
     }
 }
 
 /// Combines the certificates of several files in an unnamed temporary file, which disappears with the process.
-fn gathered() -> Option<PathBuf> {
+fn write_bundle() -> Option<PathBuf> {
     // Earlier files stay open, since a client that is being created may be about to read one.
-    static GATHERED: Mutex<Vec<(String, std::fs::File)>> = Mutex::new(Vec::new());
+    static BUNDLES: Mutex<Vec<(String, std::fs::File)>> = Mutex::new(Vec::new());
 
     let found = rustls_native_certs::load_native_certs();
     let pems = found.certs.iter().map(|cert| Pem::new("CERTIFICATE", cert.as_ref()));
     let text = pem::encode_many(&Vec::from_iter(pems));
 
-    let mut gathered = GATHERED.lock().ok()?;
-    if !text.is_empty() && gathered.last().is_none_or(|(known, _)| *known != text) {
+    let mut bundles = BUNDLES.lock().ok()?;
+    if !text.is_empty() && bundles.last().is_none_or(|(known, _)| *known != text) {
         for error in found.errors {
             tracing::warn!(%error, "a certificate of SSL_CERT_DIR or SSL_CERT_FILE cannot be read and is ignored");
         }
         let mut file = tempfile::tempfile().ok()?;
         file.write_all(text.as_bytes()).ok()?;
-        gathered.push((text, file));
+        bundles.push((text, file));
     }
 
-    let (_, file) = gathered.last()?;
+    let (_, file) = bundles.last()?;
     let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
     // Only Linux has such paths.
     path.exists().then_some(path)

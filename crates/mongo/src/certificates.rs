@@ -9,7 +9,7 @@ const NO_AUTHORITY: &str = "-addext basicConstraints=critical,CA:FALSE";
 pub fn self_signed(host: &str) -> String {
     format!(
         "{NEW} {} -keyout server.key -out server.crt && cat server.crt server.key > server.pem",
-        names(host)
+        subject_options(host)
     )
 }
 
@@ -17,7 +17,7 @@ pub fn self_signed(host: &str) -> String {
 pub fn signed(host: &str) -> String {
     format!(
         "{NEW} -CA ca.crt -CAkey ca.key {} -keyout server.key -out server.crt && cat server.crt server.key > server.pem",
-        names(host)
+        subject_options(host)
     )
 }
 
@@ -35,7 +35,7 @@ pub fn encrypted(file: &str) -> String {
     format!("(openssl x509 -in {file} && openssl pkcs8 -topk8 -v2 aes256 -in {file}) > new.pem")
 }
 
-fn names(host: &str) -> String {
+fn subject_options(host: &str) -> String {
     let kind = if host.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
     format!("-subj /CN={host} -addext subjectAltName={kind}:{host} {NO_AUTHORITY}")
 }

@@ -11,7 +11,7 @@ use mongodb::options::{ClientOptions, Compressor, ServerAddress};
 const RESOLVE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The compressors to offer, best first. A server that has none of them answers uncompressed.
-pub async fn by_default(options: &ClientOptions) -> Option<Vec<Compressor>> {
+pub async fn default_compressors(options: &ClientOptions) -> Option<Vec<Compressor>> {
     // Snappy saves nearly as many bytes as zstd, which doubles the processor time of the source.
     let all = vec![
         Compressor::Snappy,

@@ -40,7 +40,7 @@ use mongodb::options::{ClientOptions, Tls};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use member::{direct_uri, is_direct, member_uri};
-pub use password::{lacks_password, with_login, with_password};
+pub use password::{user_without_password, with_login, with_password};
 pub use pieces::MALFORMED;
 pub use reading::Reading;
 
@@ -57,7 +57,7 @@ pub struct ConnectionString {
     files: Vec<PathBuf>,
     database: Option<String>,
     /// Whether a login uses `database` to find its user.
-    database_is_of_login: bool,
+    login_uses_database: bool,
     /// The DNS record that decides where a login finds its user.
     record: Option<login_source::Record>,
 }
@@ -78,8 +78,8 @@ impl ConnectionString {
         let has_login = pieces.login.is_some() || options.values.contains_key("authmechanism");
         // Without `authSource`, a login uses the database in the path.
         let source = options.values.get("authsource");
-        let database_is_of_login = has_login && source.is_none_or(|source| Some(source) == pieces.database.as_ref());
-        let record = login_source::settle(&pieces, &mut options);
+        let login_uses_database = has_login && source.is_none_or(|source| Some(source) == pieces.database.as_ref());
+        let record = login_source::resolve_source(&pieces, &mut options);
 
         let text = write(&pieces, &options);
         // The driver's own message could quote a secret from the string, so it is not passed on.
@@ -101,7 +101,7 @@ impl ConnectionString {
             srv: pieces.srv,
             hosts: pieces.hosts.iter().map(|host| host.to_lowercase()).collect(),
             database: pieces.database,
-            database_is_of_login,
+            login_uses_database,
             record,
         })
     }
@@ -134,7 +134,7 @@ impl ConnectionString {
     /// Offers compression to servers on other machines, unless the string has the option `compressors`.
     pub async fn compress_if_remote(&self, options: &mut ClientOptions) {
         if !self.chooses_compression {
-            options.compressors = compression::by_default(options).await;
+            options.compressors = compression::default_compressors(options).await;
         }
     }
 
@@ -145,7 +145,7 @@ impl ConnectionString {
 
     /// The database in the path, if no login needs it.
     pub fn stray_database(&self) -> Option<&str> {
-        if self.database_is_of_login {
+        if self.login_uses_database {
             return None;
         }
         self.database.as_deref()
@@ -192,7 +192,8 @@ pub fn client(mut options: ClientOptions) -> Result<Client, String> {
         }
     }
 
-    Client::with_options(options).map_err(|error| message::of_files(&error.kind.to_string(), key_file.as_deref()))
+    Client::with_options(options)
+        .map_err(|error| message::explain_file_error(&error.kind.to_string(), key_file.as_deref()))
 }
 
 /// Writes the connection string for the driver.

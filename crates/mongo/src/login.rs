@@ -3,9 +3,10 @@
 use crate::options::Options;
 use crate::pieces::Login;
 
-const KNOWN: &str =
+const SUPPORTED_MECHANISMS: &str =
     "supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, PLAIN, MONGODB-OIDC and MONGODB-AWS";
-const INSTEAD: &str = "create a dedicated backup user, with a password (SCRAM-SHA-256) or a certificate (MONGODB-X509)";
+const OTHER_LOGIN_ADVICE: &str =
+    "create a dedicated backup user, with a password (SCRAM-SHA-256) or a certificate (MONGODB-X509)";
 
 /// The only supported property of a login by AWS: the session token that belongs to a temporary AWS key.
 const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN:";
@@ -19,10 +20,10 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
     let is_oidc = mechanism.as_deref() == Some("MONGODB-OIDC");
 
     let property = options.values.get("authmechanismproperties");
+    let is_only_aws_token = |property: &str| is_aws && property.starts_with(SESSION_TOKEN) && !property.contains(',');
     if is_oidc {
         crate::oidc::check(property.map_or("", String::as_str))?;
-    } else if property.is_some_and(|property| !is_aws || !property.starts_with(SESSION_TOKEN) || property.contains(','))
-    {
+    } else if property.is_some_and(|property| !is_only_aws_token(property)) {
         options.values.remove("authmechanismproperties");
         options.remarks.push(format!(
             "authMechanismProperties is ignored: only MONGODB-OIDC has properties, and MONGODB-AWS one, {SESSION_TOKEN}TOKEN"
@@ -56,7 +57,9 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some("SCRAM-SHA-1" | "SCRAM-SHA-256" | "PLAIN" | "MONGODB-X509") => {}
         Some("GSSAPI") => {
-            return Err(format!("authMechanism=GSSAPI (Kerberos) is not supported: {INSTEAD}"));
+            return Err(format!(
+                "authMechanism=GSSAPI (Kerberos) is not supported: {OTHER_LOGIN_ADVICE}"
+            ));
         }
         Some("MONGODB-OIDC") if has_password => {
             return Err("authMechanism=MONGODB-OIDC takes no password: it uses the token of the workload".to_owned());
@@ -67,9 +70,10 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         Some("MONGODB-OIDC") => {}
         Some("MONGODB-AWS") if !cfg!(feature = "aws") => {
             return Err(format!(
-                "authMechanism=MONGODB-AWS needs the program of a package or the image, or one built with `cargo install --path . --features aws`; or {INSTEAD}"
+                "authMechanism=MONGODB-AWS needs the program of a package or the image, or one built with `cargo install --path . --features aws`; or {OTHER_LOGIN_ADVICE}"
             ));
         }
+        // Only one of user and password is given.
         Some("MONGODB-AWS") if user.is_empty() == has_password => {
             return Err(
                 "authMechanism=MONGODB-AWS needs both keys, ACCESS_KEY:SECRET_KEY@ before the hosts, or neither: then \
@@ -84,7 +88,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         Some("MONGODB-CR") => {
             return Err("authMechanism=MONGODB-CR was removed in MongoDB 4.0: omit the option".to_owned());
         }
-        Some(_) => return Err(format!("authMechanism is not known: {KNOWN}")),
+        Some(_) => return Err(format!("authMechanism is not known: {SUPPORTED_MECHANISMS}")),
     }
 
     if let Some(name) = mechanism {

@@ -1,7 +1,8 @@
 //! Decides in which database a login looks for its user. The first of these that names one counts: the string's `authSource`,
 //! the mechanism, the TXT record of a `mongodb+srv` string, and the string's path.
 //!
-//! A string for the members of a cluster has hosts in place of the record, so it names the record in the option [`OPTION`].
+//! That database is called the *source* of the login. A *derived* string, which [`crate::member_uri`] builds for a shard, has
+//! hosts in place of the record, so it names the record in the option [`OPTION`].
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -25,7 +26,7 @@ static RESOLVED: Mutex<BTreeMap<Record, String>> = Mutex::new(BTreeMap::new());
 pub struct Record(String);
 
 /// Writes the source into the options if the mechanism decides it. Returns the record, if that decides it instead.
-pub fn settle(pieces: &Pieces<'_>, options: &mut Options) -> Option<Record> {
+pub fn resolve_source(pieces: &Pieces<'_>, options: &mut Options) -> Option<Record> {
     if options.values.contains_key("authsource") {
         return None;
     }

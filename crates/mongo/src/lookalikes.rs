@@ -39,7 +39,7 @@ pub fn by_build(build: &Document) -> Option<String> {
     build.contains_key("_t").then(|| rejection(COSMOS))
 }
 
-/// Whether an agent's reason for not reading a source is one of these rejections. Only its words reach a command, in any release.
+/// Whether an agent's reason for not reading a source is one of these rejections. Commands get only the text, so it is matched.
 pub fn is_rejection(reason: &str) -> bool {
     let product = reason.split_once("the source is ");
     product.is_some_and(|(_, rest)| rest.contains(", which is not supported: "))

@@ -3,7 +3,7 @@
 use crate::login_source::{DEFAULT_SERVICE, OPTION};
 
 /// Options of a cluster's connection string that must not be used for its members.
-const OF_THE_CLUSTER: [&str; 5] = [
+const CLUSTER_ONLY_OPTIONS: [&str; 5] = [
     "replicaset",
     "directconnection",
     "loadbalanced",
@@ -33,7 +33,7 @@ fn with_hosts(uri: &str, hosts: &str, topology_option: String) -> String {
     let name_of = |option: &str| option.split('=').next().unwrap_or_default().to_lowercase();
     let mut kept: Vec<String> = options
         .split('&')
-        .filter(|option| !option.is_empty() && !OF_THE_CLUSTER.contains(&name_of(option).as_str()))
+        .filter(|option| !option.is_empty() && !CLUSTER_ONLY_OPTIONS.contains(&name_of(option).as_str()))
         .map(str::to_owned)
         .collect();
 

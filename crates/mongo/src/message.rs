@@ -9,7 +9,7 @@ use crate::{certificates, topology};
 
 /// The cause of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meaning {
+enum TlsCause {
     /// The server uses the certificate of an authority.
     Authority,
     /// The server's certificate has version 1.
@@ -29,26 +29,26 @@ enum Meaning {
 }
 
 /// Texts in the driver's errors and their causes. The first that occurs counts.
-const SIGNS: [(&str, Meaning); 18] = [
-    ("CaUsedAsEndEntity", Meaning::Authority),
-    ("UnsupportedCertVersion", Meaning::Version),
-    ("certificate not valid for name", Meaning::Name),
-    ("NotValidForName", Meaning::Name),
-    ("UnknownIssuer", Meaning::Issuer),
+const SIGNS: [(&str, TlsCause); 18] = [
+    ("CaUsedAsEndEntity", TlsCause::Authority),
+    ("UnsupportedCertVersion", TlsCause::Version),
+    ("certificate not valid for name", TlsCause::Name),
+    ("NotValidForName", TlsCause::Name),
+    ("UnknownIssuer", TlsCause::Issuer),
     // An authority with the same name but another key, such as a former one.
-    ("BadSignature", Meaning::Issuer),
-    ("certificate expired", Meaning::Time),
-    ("certificate not valid yet", Meaning::Time),
-    ("without sending TLS close_notify", Meaning::WantsCertificate),
-    ("CertificateRequired", Meaning::WantsCertificate),
-    ("BadCertificate", Meaning::WantsCertificate),
-    ("UnknownCA", Meaning::WantsCertificate),
-    ("CertificateUnknown", Meaning::WantsCertificate),
-    ("HandshakeFailure", Meaning::WantsCertificate),
-    ("tls handshake eof", Meaning::NoTls),
-    ("InvalidContentType", Meaning::NoTls),
-    ("unexpected end of file", Meaning::WantsTls),
-    ("unexpected eof", Meaning::WantsTls),
+    ("BadSignature", TlsCause::Issuer),
+    ("certificate expired", TlsCause::Time),
+    ("certificate not valid yet", TlsCause::Time),
+    ("without sending TLS close_notify", TlsCause::WantsCertificate),
+    ("CertificateRequired", TlsCause::WantsCertificate),
+    ("BadCertificate", TlsCause::WantsCertificate),
+    ("UnknownCA", TlsCause::WantsCertificate),
+    ("CertificateUnknown", TlsCause::WantsCertificate),
+    ("HandshakeFailure", TlsCause::WantsCertificate),
+    ("tls handshake eof", TlsCause::NoTls),
+    ("InvalidContentType", TlsCause::NoTls),
+    ("unexpected end of file", TlsCause::WantsTls),
+    ("unexpected eof", TlsCause::WantsTls),
 ];
 
 /// The driver's error as users should read it. If TLS failed, it names the machine, the certificate and the fix.
@@ -59,16 +59,19 @@ pub fn plain(message: &str) -> String {
         .skip(1)
         .filter(|server| server.contains(", Error: "))
         .collect();
-    let explanations: Vec<String> = failed_servers.iter().filter_map(|server| of_server(server)).collect();
+    let explanations: Vec<String> = failed_servers
+        .iter()
+        .filter_map(|server| explain_server(server))
+        .collect();
 
     match explanations.first() {
         // All servers fail for the same reason, so one sentence is enough.
         Some(first) if explanations.len() == failed_servers.len() => first.clone(),
         Some(first) => format!("{first}. {}", topology::plain(&message)),
         // If a connection ends after it has worked, that says nothing about TLS.
-        None => match meaning(&message) {
-            Some(meaning) if message.contains("invalid peer certificate") => {
-                format!("{}. {message}", sentence(meaning, "the server", "HOST"))
+        None => match find_cause(&message) {
+            Some(cause) if message.contains("invalid peer certificate") => {
+                format!("{}. {message}", explain_cause(cause, "the server", "HOST"))
             }
             _ => topology::plain(&message),
         },
@@ -76,57 +79,57 @@ pub fn plain(message: &str) -> String {
 }
 
 /// Parses `address, Type: Unknown, Error: …`.
-fn of_server(message: &str) -> Option<String> {
+fn explain_server(message: &str) -> Option<String> {
     let (address, rest) = message.split_once(", ")?;
     let (_, error) = rest.split_once("Error: ")?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Some(sentence(meaning(error)?, address, host))
+    Some(explain_cause(find_cause(error)?, address, host))
 }
 
-fn meaning(message: &str) -> Option<Meaning> {
+fn find_cause(message: &str) -> Option<TlsCause> {
     SIGNS
         .iter()
         .find(|(sign, _)| message.contains(sign))
-        .map(|(_, meaning)| *meaning)
+        .map(|(_, cause)| *cause)
 }
 
-fn sentence(meaning: Meaning, address: &str, host: &str) -> String {
-    match meaning {
-        Meaning::Authority => format!(
+fn explain_cause(cause: TlsCause, address: &str, host: &str) -> String {
+    match cause {
+        TlsCause::Authority => format!(
             "the TLS certificate of {address} is a CA certificate (CA:TRUE), which a server must not use; create one \
              for the server, and set tlsCAFile to server.crt: {}",
             certificates::self_signed(host)
         ),
-        Meaning::Version => format!(
+        TlsCause::Version => format!(
             "the TLS certificate of {address} is X.509 version 1, which has no subjectAltName; create a version 3 \
              certificate: {}",
             certificates::signed(host)
         ),
-        Meaning::Name => format!(
+        TlsCause::Name => format!(
             "the TLS certificate of {address} does not name {host} among its alternative names (subjectAltName), and \
              the common name is ignored; use a name that it has, or create one that names {host}: {}",
             certificates::signed(host)
         ),
-        Meaning::Issuer => format!(
+        TlsCause::Issuer => format!(
             "the TLS certificate of {address} is signed by a certificate authority that this machine does not trust: \
              set tlsCAFile=/path/to/ca.crt in the connection string"
         ),
-        Meaning::Time => format!(
+        TlsCause::Time => format!(
             "the TLS certificate of {address} is expired or not yet valid, or a clock is wrong; renew it: {}",
             certificates::signed(host)
         ),
-        Meaning::WantsTls => format!(
+        TlsCause::WantsTls => format!(
             "{address} closes the connection at once, as a server that requires TLS does: add tls=true to the \
              connection string, and tlsCAFile=/path/to/ca.crt if a private certificate authority signed its \
              certificate"
         ),
-        Meaning::NoTls => {
+        TlsCause::NoTls => {
             format!(
                 "{address} does not answer with TLS: if it does not use TLS, remove tls=true from the connection \
                  string"
             )
         }
-        Meaning::WantsCertificate => format!(
+        TlsCause::WantsCertificate => format!(
             "{address} closes the TLS connection, as a server that requires a client certificate does: add \
              tlsCertificateKeyFile=/path/to/client.pem to the connection string, a file with certificate and key"
         ),
@@ -134,7 +137,7 @@ fn sentence(meaning: Meaning, address: &str, host: &str) -> String {
 }
 
 /// The driver's error about files that a connection string names; `file` is that of `tlsCertificateKeyFile`.
-pub(crate) fn of_files(message: &str, file: Option<&Path>) -> String {
+pub(crate) fn explain_file_error(message: &str, file: Option<&Path>) -> String {
     let message = driver_error::plain(message);
     let Some(file) = file.map(Path::display) else {
         return message;
@@ -218,7 +221,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_used_is_named() {
         let file = Some(Path::new("/etc/client.pem"));
-        let message = of_files(
+        let message = explain_file_error(
             "invalid peer certificate: Other(OtherError(UnsupportedCertVersion))",
             file,
         );

@@ -1,4 +1,4 @@
-//! Logins by OIDC, with the token of the workload that this process is. The driver runs the login, and caches the token.
+//! Logins by OIDC, with the identity that Kubernetes or a cloud gives this process. The driver runs the login, and caches the token.
 //!
 //! Its own sources of tokens are not used: they would pass through the proxy of the environment, keep the line end of a token
 //! file, and need a second HTTP library.
@@ -51,7 +51,7 @@ pub fn check(properties: &str) -> Result<(), String> {
 
 /// Gives the driver the source of its tokens, if the options ask for OIDC.
 ///
-/// The same token may open the store's bucket. So whoever can name a server, as in a restore, must not be able to collect it.
+/// The same token may open the store's bucket. It goes only to allowed hosts, since whoever restores can name any server.
 pub fn prepare(options: &mut ClientOptions, variable: impl Fn(&str) -> Option<String>) -> Result<(), String> {
     let credential = options.credential.as_mut();
     let Some(credential) = credential.filter(|found| found.mechanism == Some(AuthMechanism::MongoDbOidc)) else {

@@ -106,7 +106,7 @@ struct Given {
 impl Given {
     fn read(&mut self, text: &str, remarks: &mut Vec<String>) -> Result<(), String> {
         // After an unescaped & in a secret, its rest looks like further options, whose names must not be shown.
-        let mut secret = None;
+        let mut last_secret_option = None;
         let mut by_former_name = Vec::new();
         for (at, option) in text.split('&').enumerate().filter(|(_, option)| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
@@ -116,21 +116,23 @@ impl Given {
             }
 
             let current_name = known::current_name(name);
-            let shown = match (known::find(&current_name), secret) {
+            let display_name = match (known::find(&current_name), last_secret_option) {
                 (Some((known, _)), _) => known.to_owned(),
-                (None, Some(secret)) => format!("what follows {secret} (write & as %26 in its value)"),
+                (None, Some(last_secret_option)) => {
+                    format!("what follows {last_secret_option} (write & as %26 in its value)")
+                }
                 (None, None) if is_a_name(name) => name.to_owned(),
                 (None, None) => format!("option {}", at + 1),
             };
 
             if !option.contains('=') {
-                return Err(format!("{shown} is not a 'key=value' pair"));
+                return Err(format!("{display_name} is not a 'key=value' pair"));
             }
             if SECRET.contains(&current_name.as_str()) {
-                secret = Some(documented_name(&current_name));
+                last_secret_option = Some(documented_name(&current_name));
             }
             if known::find(&current_name).is_none() {
-                remarks.push(format!("{shown} is ignored: MongoDB has no such option"));
+                remarks.push(format!("{display_name} is ignored: MongoDB has no such option"));
                 continue;
             }
 
@@ -147,15 +149,17 @@ impl Given {
                 Some(_) if current_name == "tls" => {
                     return Err("tls and ssl contradict each other: use only tls".to_owned());
                 }
-                Some(_) if current_name.starts_with("proxy") => return Err(format!("{shown} is given twice")),
+                Some(_) if current_name.starts_with("proxy") => return Err(format!("{display_name} is given twice")),
                 Some(_) if is_former => {
-                    remarks.push(format!("{name} is ignored: {shown} takes its place"));
+                    remarks.push(format!("{name} is ignored: {display_name} takes its place"));
                     continue;
                 }
                 Some(_) if by_former_name.contains(&current_name) => {
-                    remarks.push(format!("a former name of {shown} is ignored: {shown} takes its place"));
+                    remarks.push(format!(
+                        "a former name of {display_name} is ignored: {display_name} takes its place"
+                    ));
                 }
-                Some(_) => remarks.push(format!("{shown} is given more than once: the last one is used")),
+                Some(_) => remarks.push(format!("{display_name} is given more than once: the last one is used")),
             }
             if is_former {
                 by_former_name.push(current_name.clone());
@@ -228,14 +232,14 @@ impl Options {
         }
     }
 
-    fn is(&self, name: &str, value: &str) -> bool {
+    fn has_value(&self, name: &str, value: &str) -> bool {
         self.values.get(name).is_some_and(|found| found == value)
     }
 
     /// Checks that options about hosts fit the hosts.
     fn check_hosts(&self, pieces: &Pieces<'_>) -> Result<(), String> {
-        let direct = self.is("directconnection", "true");
-        let balanced = self.is("loadbalanced", "true");
+        let direct = self.has_value("directconnection", "true");
+        let balanced = self.has_value("loadbalanced", "true");
         let limits_hosts = self.values.get("srvmaxhosts").is_some_and(|hosts| hosts != "0");
         let names_set = self.values.contains_key("replicaset");
         let several_hosts = pieces.hosts.len() > 1;
@@ -300,15 +304,15 @@ impl Options {
 
     /// Removes options that have no effect, and those that the driver would reject in combination with others.
     fn remove_ineffective(&mut self) {
-        if self.is("srvmaxhosts", "0") {
+        if self.has_value("srvmaxhosts", "0") {
             self.values.remove("srvmaxhosts");
         }
-        if self.is("w", "0") && self.is("journal", "true") {
+        if self.has_value("w", "0") && self.has_value("journal", "true") {
             self.values.remove("w");
             self.remarks
                 .push("w is ignored: journal=true requires an acknowledgement, which w=0 disables".to_owned());
         }
-        if self.is("tls", "false") {
+        if self.has_value("tls", "false") {
             let is_about_tls = |name: &str| name.starts_with("tls") && name != "tls";
             for (name, _) in self.values.extract_if(.., |name, _| is_about_tls(name)) {
                 self.remarks

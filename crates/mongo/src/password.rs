@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::pieces;
 
 /// The user whose password is missing; `None` if none is missing, or if the string cannot be parsed.
-pub fn lacks_password(uri: &str) -> Option<String> {
+pub fn user_without_password(uri: &str) -> Option<String> {
     let pieces = pieces::split(uri).ok()?;
     let login = pieces
         .login
@@ -22,7 +22,7 @@ pub fn lacks_password(uri: &str) -> Option<String> {
     }
 }
 
-/// Adds a password to a connection string for which [`lacks_password`] names a user.
+/// Adds a password to a connection string for which [`user_without_password`] names a user.
 pub fn with_password(uri: &str, password: &str) -> String {
     let uri = uri.trim();
     let before_options = uri.find('?').unwrap_or(uri.len());
@@ -35,7 +35,7 @@ pub fn with_password(uri: &str, password: &str) -> String {
     }
 }
 
-/// Adds a user and a password as they are written, without percent-encoding. An error shows neither.
+/// Adds a user and a password, which are given as plain text and percent-encoded here. An error shows neither.
 pub fn with_login(uri: &str, user: Option<&str>, password: Option<&str>) -> Result<String, String> {
     let mut uri = uri.to_owned();
     if let Some(user) = user {
@@ -50,9 +50,9 @@ pub fn with_login(uri: &str, user: Option<&str>, password: Option<&str>) -> Resu
     }
 
     let Some(password) = password else { return Ok(uri) };
-    match pieces::split(&uri)?.login.map(|login| login.password) {
-        Some(None) => Ok(with_password(&uri, password)),
-        Some(Some(_)) => Err("the connection string has a password already: remove one of the two".to_owned()),
+    match pieces::split(&uri)?.login {
+        Some(login) if login.password.is_none() => Ok(with_password(&uri, password)),
+        Some(_) => Err("the connection string has a password already: remove one of the two".to_owned()),
         None => Err("there is a password, but no user: name the user too".to_owned()),
     }
 }
@@ -73,7 +73,7 @@ mod tests {
             ("mongodb://CN=ann@h/?authMechanism=MONGODB-X509", None),
             ("no address", None),
         ] {
-            assert_eq!(lacks_password(uri).as_deref(), user, "{uri}");
+            assert_eq!(user_without_password(uri).as_deref(), user, "{uri}");
         }
     }
 
@@ -86,7 +86,7 @@ mod tests {
                 (login.user.as_str(), login.password.as_deref()),
                 ("ann", Some("p@s:s/w?r%d#"))
             );
-            assert_eq!(lacks_password(&whole), None);
+            assert_eq!(user_without_password(&whole), None);
         }
     }
 

@@ -102,16 +102,16 @@ fn read_login(text: &str) -> Option<Login> {
         None => (text, None),
     };
     Some(Login {
-        user: decoded(user)?,
+        user: decode_credential(user)?,
         password: match password {
-            Some(password) => Some(decoded(password)?),
+            Some(password) => Some(decode_credential(password)?),
             None => None,
         },
     })
 }
 
 /// Decodes a user or password. `None` if it has an unescaped character that separates the parts of a connection string.
-fn decoded(text: &str) -> Option<String> {
+fn decode_credential(text: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.len() >= 2 && rest.bytes().take(2).all(|byte| byte.is_ascii_hexdigit());
     if text.contains([':', '/', '@']) || !text.split('%').skip(1).all(is_escape) {
         return None;

@@ -3,6 +3,9 @@
 //! The driver drops the hosts of a string, and follows the names that their `hello` announces. Behind a published port or a
 //! tunnel, such a name can lead to another server, even one with the same set name. So the names are followed only if the one
 //! that a named server calls its own leads to the same process. `hello` shows the process, and needs no login.
+//!
+//! For example, the string names `localhost:27018`, and that server calls itself `db1:27017`. If `db1:27017` answers with the same
+//! process id, that is the *proof*, and the driver may use the whole set. Otherwise the client is *pinned* to `localhost:27018`.
 
 use std::fmt;
 use std::pin::pin;
@@ -100,7 +103,7 @@ pub async fn connect(options: &ClientOptions, create: CreateClient<'_>) -> Resul
         let error = timeout_error.unwrap_or_else(|| std::io::Error::other("the connection string has no host").into());
         return Err(ConnectError::Unreachable(error));
     };
-    let client = create(direct(options, &pinned.address)).await;
+    let client = create(direct_options(options, &pinned.address)).await;
     Ok(Connection {
         client: client.map_err(ConnectError::Unusable)?,
         pinned: Some(pinned),
@@ -118,7 +121,7 @@ async fn describe_after_timeout(client: &Client) -> Error {
     }
 }
 
-fn direct(options: &ClientOptions, address: &ServerAddress) -> ClientOptions {
+fn direct_options(options: &ClientOptions, address: &ServerAddress) -> ClientOptions {
     let mut options = options.clone();
     options.hosts = vec![address.clone()];
     options.direct_connection = Some(true);
@@ -157,11 +160,16 @@ impl Hello {
     }
 
     /// Whether the driver would use this server. It ignores a retired member, and one of another set than the string names.
-    fn fits(&self, options: &ClientOptions) -> bool {
+    fn is_usable_with(&self, options: &ClientOptions) -> bool {
         match (self.set(), &options.repl_set_name) {
             (set, Some(wanted)) => set == Some(wanted),
             (Some(_), None) => true,
-            (None, None) => self.0.contains_key("msg") || options.hosts.len() == 1 && !self.flag("isreplicaset"),
+            (None, None) => {
+                let is_router = self.0.contains_key("msg");
+                // A server with `isreplicaset` runs with `--replSet`, but is no member.
+                let is_sole_standalone = options.hosts.len() == 1 && !self.flag("isreplicaset");
+                is_router || is_sole_standalone
+            }
         }
     }
 }
@@ -193,7 +201,7 @@ impl Prober<'_, '_> {
     /// Heartbeats show a refused connection at once, which a command shows only after its timeout.
     async fn listen(&self, address: &ServerAddress) -> Result<Heartbeats, ConnectError> {
         let (sender, replies) = watch::channel(None);
-        let mut options = direct(self.options, address);
+        let mut options = direct_options(self.options, address);
         options.credential = None;
         options.min_pool_size = None;
         options.heartbeat_freq = Some(ASK_EVERY);
@@ -220,7 +228,11 @@ impl Prober<'_, '_> {
         let mut heartbeats = self.listen(named).await?;
         let mut attempts = 0;
         while attempts < ATTEMPTS {
-            let Some(hello) = heartbeats.next().await.filter(|hello| hello.fits(self.options)) else {
+            let Some(hello) = heartbeats
+                .next()
+                .await
+                .filter(|hello| hello.is_usable_with(self.options))
+            else {
                 continue;
             };
             // A router and a standalone server announce no names.
@@ -236,7 +248,7 @@ impl Prober<'_, '_> {
                     "announces members that do not answer from here".to_owned(),
                 );
             }
-            match self.objection(named, &own, &hello).await? {
+            match self.find_mismatch(named, &own, &hello).await? {
                 Some(reason) => self.record_unproven(named, &hello, reason),
                 None => return Ok(true),
             }
@@ -245,8 +257,9 @@ impl Prober<'_, '_> {
         Ok(false)
     }
 
-    /// Why the names in a member's reply may lead to another set.
-    async fn objection(
+    /// Why the names in a member's reply may lead to another set; `None` if they can be followed. `named` is the member's address
+    /// in the connection string, and `own` the one that it announces.
+    async fn find_mismatch(
         &self,
         named: &ServerAddress,
         own: &ServerAddress,
@@ -278,7 +291,7 @@ impl Prober<'_, '_> {
         let Some(primary) = hello.address("primary").filter(|primary| primary != own) else {
             return Ok(None);
         };
-        // A primary that does not answer may have died just now.
+        // A primary that does not answer is no mismatch: it may have died just now.
         let reply = tokio::time::timeout(ASK_EVERY * 4, self.hello(&primary)).await;
         let is_stranger = |other: Hello| other.set().is_some() && !other.members().contains(own);
         let is_stranger = reply.ok().transpose()?.flatten().is_some_and(is_stranger);

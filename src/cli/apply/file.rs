@@ -221,7 +221,7 @@ impl Deployment {
         )?;
 
         let uri = headwater_mongo::with_login(&uri, user.as_deref(), password.as_deref())?;
-        if headwater_mongo::lacks_password(&uri).is_some() {
+        if headwater_mongo::user_without_password(&uri).is_some() {
             return Err("the connection string has a user but no password; set passwordFile or passwordEnv".to_owned());
         }
         headwater_mongo::check(&uri).map_err(|error| format!("the connection string is invalid: {error}"))?;
