@@ -46,6 +46,7 @@ impl Layout {
     /// A hash that is the same for equal documents at the source and in the backup.
     pub fn fingerprint(self, document: &[u8]) -> u64 {
         // A listing does not show the pipeline of a time series, which follows from the options of its buckets.
+        // So all such views get the same fingerprint.
         if self == Layout::Views && is_view_of_buckets(document) {
             return 1;
         }
@@ -146,7 +147,8 @@ pub enum Wanted {
 
 /// Whether a page ends here. One that is not full is the last. It needs two documents, since the first may be a repetition.
 pub fn is_page_full(documents: u64, bytes: u64) -> bool {
-    documents >= limits::COMPARED_RANGE_DOCUMENTS as u64 || documents > 1 && bytes >= limits::COMPARED_RANGE_BYTES
+    let has_enough_bytes = documents > 1 && bytes >= limits::COMPARED_RANGE_BYTES;
+    documents >= limits::COMPARED_RANGE_DOCUMENTS as u64 || has_enough_bytes
 }
 
 /// The name of the field with a document's fingerprint, as a 64-bit integer.

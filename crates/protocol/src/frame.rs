@@ -28,6 +28,8 @@ const MAGIC: [u8; 4] = *b"HWF1";
 const VERSION: u8 = 1;
 const PREFIX_BYTES: usize = 20;
 const CHECKSUM_BYTES: usize = 32;
+const CODEC_NONE: u8 = 0;
+const CODEC_ZSTD: u8 = 1;
 
 // The offsets of the three lengths in the table above.
 const HEADER_LEN_AT: usize = 8;
@@ -127,10 +129,12 @@ pub fn seal<H: Serialize>(kind: FrameKind, header: &H, raw: &[u8]) -> Result<Byt
     let mut out = Vec::with_capacity(payload_start + raw.len() + CHECKSUM_BYTES);
     out.resize(PREFIX_BYTES, 0);
     out.extend_from_slice(&header);
-    let codec = u8::from(zstandard::append(&mut out, raw));
-    if codec == 0 {
+    let codec = if zstandard::append(&mut out, raw) {
+        CODEC_ZSTD
+    } else {
         out.extend_from_slice(raw);
-    }
+        CODEC_NONE
+    };
 
     out[..4].copy_from_slice(&MAGIC);
     out[4..8].copy_from_slice(&[VERSION, kind as u8, codec, 0]);
@@ -233,8 +237,8 @@ impl Frame {
         let at = PREFIX_BYTES + self.header_len;
         let stored = self.bytes.slice(at..at + self.payload_len);
         let raw = match self.codec {
-            0 => stored,
-            1 => zstandard::decompress(&stored, self.raw_len)
+            CODEC_NONE => stored,
+            CODEC_ZSTD => zstandard::decompress(&stored, self.raw_len)
                 .map_err(|error| FrameError::Payload(error.to_string()))?
                 .into(),
             other => return Err(FrameError::Payload(format!("codec {other} is unknown"))),

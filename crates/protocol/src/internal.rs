@@ -55,9 +55,9 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// The envelope of a call to `peer`. `home` is the cluster and the number of the calling node; `None` while it joins.
-    pub fn new(home: Option<&(String, u64)>, peer: u64, kind: u8, nonce: [u8; 16]) -> Envelope {
-        let (cluster, from) = home.cloned().unwrap_or_default();
+    /// The envelope of a call to `peer`. `caller` is the cluster and the number of the calling node; `None` while it joins.
+    pub fn new(caller: Option<&(String, u64)>, peer: u64, kind: u8, nonce: [u8; 16]) -> Envelope {
+        let (cluster, from) = caller.cloned().unwrap_or_default();
         Envelope {
             cluster,
             from,

@@ -78,8 +78,9 @@ impl ClusterView {
     }
 }
 
-/// For these, a daemon that seems to be down counts too. It may still get the request, and then restore raw or unchecked data, or
-/// replace collections. And daemons of 0.4.0 store a yearly retention at once, which an older one could not read when it returns.
+/// The features that every daemon must have, even one that seems to be down. It may still get the request, ignore the option, and
+/// restore unmasked or unchecked data, or replace collections. Yearly retention is here because daemons of 0.4.0 store it at once,
+/// and an older daemon could not read it when it returns.
 const HARMFUL_IF_UNKNOWN: [Feature; 6] = [
     Feature::Followers,
     Feature::NoExpiry,

@@ -28,8 +28,8 @@ pub struct OplogSliceHeader {
     pub count: u32,
 }
 
-/// Stands for the collection in slices that have several whole collections. They form part 0, which never ends;
-/// [`crate::agent::SyncEnd::small_slices`] says how many of them count. No server makes this UUID.
+/// The `collection` of a slice that packs several whole small collections. No server makes this UUID. Such slices all belong to
+/// part 0, and none is marked as the last; [`crate::agent::SyncEnd::small_slices`] says how many of them are valid.
 pub const SMALL_COLLECTIONS: CollectionUuid = CollectionUuid([0; 16]);
 
 /// Header of a frame of kind `SyncSlice`. Payload: documents of one collection, raw BSON back to back, in the order of the scan.
@@ -151,6 +151,7 @@ impl<'a> Iterator for Documents<'a> {
             .rest
             .first_chunk::<4>()
             .map_or(0, |b| u32::from_le_bytes(*b) as usize);
+        // The empty document has 5 bytes: its length and the final zero.
         if len < 5 || len > self.rest.len() || self.rest[len - 1] != 0 {
             let error = NotDocuments(self.rest.len());
             self.rest = &[];

@@ -57,7 +57,7 @@ impl Selection {
         *self != everything
     }
 
-    /// Its filters alone. An id does not have them, so they go with the ids that a search has found.
+    /// Its filters alone. The id of an incident or a row does not encode them, so they must be sent along with it.
     pub fn filters(&self) -> Selection {
         Selection {
             filter: self.filter.clone(),
