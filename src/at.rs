@@ -1,7 +1,7 @@
 //! Parses the point in time of a restore, as users type it or copy it from the output of this program and `mongosh`.
 //!
 //! * [`zone`]: dates, times of day and time zones.
-//! * [`copied`]: forms that other output has.
+//! * [`copied`]: the forms that this program and `mongosh` print.
 //!
 //! A text that could mean two instants is rejected; the error names both.
 
@@ -37,10 +37,10 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
     if copied::is_snapshot(text) {
         return snapshot(text);
     }
-    if let Some(then) = ago(text, now) {
+    if let Some(then) = parse_time_ago(text, now) {
         return then;
     }
-    // A time of day is tried before an oplog position, which may have a colon as well: no entry was written in 1970.
+    // A time of day is tried before an oplog position, which may have a colon as well: as a position, 15:25 would be in 1970.
     if let Some(then) = zone::point_in_time(text, now) {
         return then.map(|then| At::WallClock(then.as_millisecond()));
     }
@@ -65,7 +65,7 @@ fn snapshot(id: &str) -> Result<At, String> {
 }
 
 /// Parses `-15m`, `-1.5h` and `15 minutes ago`; `None` for other forms.
-fn ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
+fn parse_time_ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
     let lower = text.to_lowercase();
     // The names of the zones of Chicago and Santiago end with "ago", too.
     let without_ago = lower
@@ -76,7 +76,7 @@ fn ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
         (None, None) => return None,
     };
 
-    let Some(ms) = milliseconds(span).ok().or_else(|| in_words(span)) else {
+    let Some(ms) = milliseconds(span).ok().or_else(|| duration_in_words_ms(span)) else {
         let message =
             format!("{text:?} is not a duration; write a number with a unit, such as -15m, -1h30m or '2 hours ago'");
         return Some(Err(message));
@@ -90,7 +90,7 @@ fn ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
 }
 
 /// Numbers with units in words: `2 hours`, `an hour and 30 min`, `1.5 h`.
-fn in_words(span: &str) -> Option<u64> {
+fn duration_in_words_ms(span: &str) -> Option<u64> {
     const UNITS: [(&[&str], f64); 5] = [
         (&["s", "sec", "secs", "second", "seconds"], 1_000.0),
         (&["m", "min", "mins", "minute", "minutes"], 60_000.0),
@@ -98,7 +98,7 @@ fn in_words(span: &str) -> Option<u64> {
         (&["d", "day", "days"], 86_400_000.0),
         (&["w", "week", "weeks"], 604_800_000.0),
     ];
-    let spaced: String = span.chars().flat_map(with_spaces()).collect();
+    let spaced = separate_units(span);
     let mut words = spaced.split_whitespace().filter(|word| *word != "and");
 
     let mut ms = 0.0;
@@ -116,17 +116,15 @@ fn in_words(span: &str) -> Option<u64> {
 }
 
 /// Puts a space between a number and its unit.
-fn with_spaces() -> impl FnMut(char) -> Vec<char> {
-    let mut after_digit = false;
-    move |c| {
-        let parts = if after_digit && c.is_alphabetic() {
-            vec![' ', c]
-        } else {
-            vec![c]
-        };
-        after_digit = c.is_ascii_digit();
-        parts
+fn separate_units(span: &str) -> String {
+    let mut spaced = String::new();
+    for character in span.chars() {
+        if character.is_alphabetic() && spaced.ends_with(|last: char| last.is_ascii_digit()) {
+            spaced.push(' ');
+        }
+        spaced.push(character);
     }
+    spaced
 }
 
 /// An instant as users read it.

@@ -84,7 +84,7 @@ Examples:
   headwater restore shop --at -15m --to-dir ./dump
 ";
 
-fn exits() -> String {
+fn exit_codes_help() -> String {
     let codes = Exit::ALL.map(|exit| format!("{} {}", exit.code(), exit.name().replace('_', " ")));
     format!(
         "Exit codes: {}.\n`headwater explain exit N` explains one.",
@@ -94,7 +94,7 @@ fn exits() -> String {
 
 /// Continuous backup for MongoDB.
 #[derive(Debug, Parser)]
-#[command(name = "headwater", version, before_help = EXAMPLES, after_help = exits())]
+#[command(name = "headwater", version, before_help = EXAMPLES, after_help = exit_codes_help())]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 pub struct Cli {
     #[command(flatten)]
@@ -208,7 +208,8 @@ enum Command {
 }
 
 impl Command {
-    /// The zone in which a terminal shows times: that of typed times, except beside log lines and `asOf`, which have UTC.
+    /// The zone in which a terminal shows times. It is the local one, in which users type them. Commands whose output stands
+    /// beside log lines or a store's `asOf` option use UTC, as those do.
     fn zone(&self) -> TimeZone {
         match self {
             Command::Quickstart(_)
@@ -222,8 +223,8 @@ impl Command {
 }
 
 impl Cli {
-    /// The command line as users see it.
-    fn described() -> clap::Command {
+    /// The definition of all commands, with the help arranged as users see it.
+    fn definition() -> clap::Command {
         let program = options::hide_global_options(Cli::command());
         groups::group_commands(examples::show_unwrapped(program))
     }
@@ -231,11 +232,11 @@ impl Cli {
     /// Parses the command line; environment variables give the defaults.
     fn read(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Cli, clap::Error> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-        let command = typed::without_empty_variables(Cli::described());
+        let command = typed::without_empty_variables(Cli::definition());
         let mut command = restore::prefer_typed_destination(command, &arguments);
         let mut matches = command
             .try_get_matches_from_mut(&arguments)
-            .map_err(|error| usage_error::explained(error, Cli::described(), &arguments))?;
+            .map_err(|error| usage_error::improve(error, Cli::definition(), &arguments))?;
 
         let subject = advice::Subject::of(&command, &matches);
         let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
@@ -249,7 +250,7 @@ impl Cli {
 
 /// Parses the command line, runs the command, and returns the exit code.
 pub fn main() -> ExitCode {
-    complete::answer(Cli::described);
+    complete::answer(Cli::definition);
     let mut cli = match Cli::read(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
@@ -299,20 +300,10 @@ fn run(cli: Cli) -> Outcome {
         headwater_host::real::keep_private();
     }
 
-    let store = match &cli.command {
-        Command::Restore(restore) => restore.store(),
-        Command::Promote(promote) => promote.store(),
-        Command::Open(open) => open.store(),
-        Command::Query(query) => query.store(),
-        Command::Timeline(timeline) => timeline.store(),
-        Command::Snapshot(snapshot::Snapshot::List { name, from }) => from.wanted(name.as_ref()),
-        _ => None,
-    };
-
     match cli.command {
         Command::Explain(explain) => explain.run(global.output),
         Command::Completions { shell } => completions(shell),
-        Command::ManPages { dir } => man_pages::write(Cli::described(), &dir),
+        Command::ManPages { dir } => man_pages::write(Cli::definition(), &dir),
         Command::Doctor(doctor) => on_runtime(doctor.run(global)),
         Command::Support(support::Support::Bundle(bundle)) => on_runtime(bundle.run(global)),
         Command::Quickstart(quickstart) => on_runtime(quickstart.run(global)),
@@ -321,8 +312,16 @@ fn run(cli: Cli) -> Outcome {
         Command::Deployment(deployment) => with_daemon(global, deployment, deployment::Deployment::run),
         Command::Apply(apply) => on_runtime(apply.run(global)),
         Command::Status(status) => with_daemon(global, status, status::Status::run),
-        Command::Timeline(timeline) => with_daemon_or_store(global, store, timeline, timeline::Timeline::run),
-        Command::Snapshot(snapshot) => with_daemon_or_store(global, store, snapshot, snapshot::Snapshot::run),
+        Command::Timeline(timeline) => {
+            with_daemon_or_store(global, timeline.store(), timeline, timeline::Timeline::run)
+        }
+        Command::Snapshot(snapshot) => {
+            let store = match &snapshot {
+                snapshot::Snapshot::List { name, from } => from.wanted(name.as_ref()),
+                _ => None,
+            };
+            with_daemon_or_store(global, store, snapshot, snapshot::Snapshot::run)
+        }
         Command::Schedule(schedule) => with_daemon(global, schedule, schedule::Schedule::run),
         Command::Groom(groom) => with_daemon(global, groom, groom::Groom::run),
         Command::Hold(hold) => with_daemon(global, hold, hold::Hold::run),
@@ -333,8 +332,8 @@ fn run(cli: Cli) -> Outcome {
         Command::RestoreVerification(verify::restore::RestoreVerification::Run(command)) => {
             with_daemon(global, command, verify::restore::VerifyRestore::run)
         }
-        Command::Query(query) => with_daemon_or_store(global, store, query, past::query::Query::run),
-        Command::Open(open) => with_daemon_or_store(global, store, open, past::open::Open::run),
+        Command::Query(query) => with_daemon_or_store(global, query.store(), query, past::query::Query::run),
+        Command::Open(open) => with_daemon_or_store(global, open.store(), open, past::open::Open::run),
         Command::Changes(changes) => with_daemon(global, changes, past::changes::Changes::run),
         Command::Versions(versions) => with_daemon(global, versions, past::versions::Versions::run),
         Command::Diff(diff) => with_daemon(global, diff, past::diff::Diff::run),
@@ -342,9 +341,9 @@ fn run(cli: Cli) -> Outcome {
         Command::Rewind(rewind) => with_daemon(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => match restore.end_early(global.output) {
             Some(outcome) => outcome,
-            None => with_daemon_or_store(global, store, *restore, restore::Restore::run),
+            None => with_daemon_or_store(global, restore.store(), *restore, restore::Restore::run),
         },
-        Command::Promote(promote) => with_daemon_or_store(global, store, promote, promote::Promote::run),
+        Command::Promote(promote) => with_daemon_or_store(global, promote.store(), promote, promote::Promote::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New(new)) => new.run(global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
@@ -382,7 +381,7 @@ fn completions(shell: clap_complete::Shell) -> Outcome {
     let mut script = Vec::new();
     match complete::script(shell) {
         Some(dynamic) => script.extend(dynamic.as_bytes()),
-        None => clap_complete::generate(shell, &mut Cli::described(), "headwater", &mut script),
+        None => clap_complete::generate(shell, &mut Cli::definition(), "headwater", &mut script),
     }
 
     let mut out = std::io::stdout().lock();

@@ -40,24 +40,24 @@ impl Machine for ThisMachine {
     async fn diagnose(&self, subject: &str, data_keys: &[(DeploymentName, WrappedKey)]) -> Vec<Diagnosis> {
         let mut stores = Vec::new();
         for store in &self.stores {
-            stores.push(storage::of_open_store(subject, store, &self.host));
+            stores.push(storage::diagnose_open_store(subject, store, &self.host));
         }
-        let master_keys = keys::of_master_keys(subject, &self.settings, data_keys, &self.host);
+        let master_keys = keys::diagnose_master_keys(subject, &self.settings, data_keys, &self.host);
         let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
         found.extend(master_keys);
-        found.push(of_channels(subject, &self.settings));
+        found.push(diagnose_channels(subject, &self.settings));
 
         let subject = subject.to_owned();
         let settings = self.settings.clone();
         let now_ms = self.host.clock.now_ms();
-        let of_files = move || {
+        let diagnose_files = move || {
             [
-                keys::of_files(&subject, &settings),
-                storage::of_space(&subject, &settings),
+                keys::diagnose_files(&subject, &settings),
+                storage::diagnose_space(&subject, &settings),
                 certificates::diagnose(&subject, &settings, now_ms / 1000),
             ]
         };
-        found.extend(self.host.blocking(of_files).await.concat());
+        found.extend(self.host.blocking(diagnose_files).await.concat());
         found
     }
 
@@ -100,14 +100,14 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
         }
     }];
 
-    found.push(storage::of_directory(HERE, &settings.dir, &host));
+    found.push(storage::diagnose_directory(HERE, &settings.dir, &host));
     for uri in [&settings.store]
         .into_iter()
         .chain(&settings.oplog_store)
         .chain(&settings.sync_store)
         .chain(settings.copies.iter().map(|copy| &copy.uri))
     {
-        found.push(storage::of_closed_store(HERE, uri, &host).await);
+        found.push(storage::diagnose_closed_store(HERE, uri, &host).await);
     }
 
     let machine = ThisMachine {
@@ -119,7 +119,7 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
     found
 }
 
-fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
+fn diagnose_channels(subject: &str, settings: &Settings) -> Diagnosis {
     let to = &settings.channels;
     let diagnosis = |text| Diagnosis::new("notifications", subject, text);
     if to.webhook.is_some() || to.slack.is_some() || to.teams.is_some() || to.pager_duty.is_some() || to.email.is_some()

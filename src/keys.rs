@@ -40,20 +40,20 @@ pub fn cluster_file(dir: &Path) -> PathBuf {
     dir.join("cluster.key")
 }
 
-/// The cluster's key: from `file` if one is given, else from the node's directory. Only a node that `begins` a cluster creates
+/// The cluster's key: from `file` if one is given, else from the node's directory. Only a node that begins a cluster `may_create`
 /// one.
-pub fn of_cluster(dir: &Path, file: Option<&Path>, begins: bool) -> Outcome<String> {
+pub fn load_cluster_key(dir: &Path, file: Option<&Path>, may_create: bool) -> Outcome<String> {
     let kept = cluster_file(dir);
     match file {
-        Some(file) => read(file).map_err(without_cluster_key(&kept)),
-        None if kept.exists() || !begins => read(&kept).map_err(without_cluster_key(&kept)),
+        Some(file) => read(file).map_err(add_cluster_key_advice(&kept)),
+        None if kept.exists() || !may_create => read(&kept).map_err(add_cluster_key_advice(&kept)),
         None => write_line(&kept, new_cluster_key()),
     }
 }
 
 /// Stores a cluster key that was given by a setting in the node's directory, for starts without that setting. The caller must
 /// have locked the directory.
-pub fn keep_of_cluster(dir: &Path, key: &str) -> Outcome {
+pub fn store_cluster_key(dir: &Path, key: &str) -> Outcome {
     let kept = cluster_file(dir);
     // A stored key that differs or cannot be read is replaced: the given one counts.
     if read(&kept).is_ok_and(|known| known == key) {
@@ -64,7 +64,7 @@ pub fn keep_of_cluster(dir: &Path, key: &str) -> Outcome {
     Ok(())
 }
 
-fn without_cluster_key(kept: &Path) -> impl Fn(CommandError) -> CommandError {
+fn add_cluster_key_advice(kept: &Path) -> impl Fn(CommandError) -> CommandError {
     move |error| {
         error.help(format!(
             "pass the cluster's key with --cluster-key, or copy cluster.key from the directory of a node of the \
@@ -75,7 +75,7 @@ fn without_cluster_key(kept: &Path) -> impl Fn(CommandError) -> CommandError {
 }
 
 /// Reads the keys in a node's directory, and creates those that are missing.
-pub fn of_node(dir: &Path) -> Outcome<Keys> {
+pub fn read_or_create_node_keys(dir: &Path) -> Outcome<Keys> {
     std::fs::create_dir_all(dir).map_err(|error| file_error("create the directory", dir, &error))?;
     Ok(Keys {
         admin: read_or_make(&admin_file(dir))?,
@@ -260,10 +260,10 @@ mod tests {
     fn a_nodes_keys_are_made_once_and_are_its_owners_alone() {
         let dir = tempfile::tempdir().unwrap();
         let node = dir.path().join("node");
-        let first = of_node(&node).unwrap();
+        let first = read_or_create_node_keys(&node).unwrap();
         assert_ne!(first.admin, first.agent);
         assert!(first.admin.starts_with("hw_") && first.agent.starts_with("hw_"));
-        assert_eq!(of_node(&node).unwrap().admin, first.admin);
+        assert_eq!(read_or_create_node_keys(&node).unwrap().admin, first.admin);
         let mode = std::fs::metadata(admin_file(&node)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
@@ -272,7 +272,7 @@ mod tests {
     fn a_key_of_another_form_is_refused_with_the_cure() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(admin_file(dir.path()), "ab".repeat(32)).unwrap();
-        let failure = of_node(dir.path()).err().unwrap();
+        let failure = read_or_create_node_keys(dir.path()).err().unwrap();
         assert_eq!(failure.exit, Exit::Auth);
         assert!(failure.help.unwrap().contains("remove the file"));
     }
@@ -282,22 +282,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let named = dir.path().join("named");
         let kept = cluster_file(dir.path());
-        let missing = of_cluster(dir.path(), None, false).unwrap_err();
+        let missing = load_cluster_key(dir.path(), None, false).unwrap_err();
         assert!(missing.help.unwrap().contains("--cluster-key"));
         for key in ["first", "second"] {
             std::fs::write(&named, format!("{key}\n")).unwrap();
-            assert_eq!(of_cluster(dir.path(), Some(&named), false).unwrap(), key);
-            keep_of_cluster(dir.path(), key).unwrap();
-            assert_eq!(of_cluster(dir.path(), None, true).unwrap(), key, "without the option");
+            assert_eq!(load_cluster_key(dir.path(), Some(&named), false).unwrap(), key);
+            store_cluster_key(dir.path(), key).unwrap();
+            assert_eq!(
+                load_cluster_key(dir.path(), None, true).unwrap(),
+                key,
+                "without the option"
+            );
         }
         let mode = std::fs::metadata(&kept).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         std::fs::remove_file(&named).unwrap();
         assert!(
-            of_cluster(dir.path(), Some(&named), true).is_err(),
+            load_cluster_key(dir.path(), Some(&named), true).is_err(),
             "none is made elsewhere"
         );
-        assert_eq!(of_cluster(dir.path(), None, true).unwrap(), "second");
+        assert_eq!(load_cluster_key(dir.path(), None, true).unwrap(), "second");
     }
 
     #[test]

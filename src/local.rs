@@ -40,7 +40,7 @@ fn xdg_directory(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: 
 }
 
 /// Writes `local.json`.
-pub fn leave(path: &Path, local: &Local) -> Outcome {
+pub fn write_pointer(path: &Path, local: &Local) -> Outcome {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(|error| file_error("create the directory", directory, &error))?;
     }
@@ -62,7 +62,7 @@ pub fn access(
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Outcome<Access> {
     let local = find(env);
-    let given = checked_urls(services)?;
+    let given = parse_service_urls(services)?;
     let services = match (&local, given.is_empty()) {
         (_, false) => given,
         (Some(local), true) => vec![local.url.clone()],
@@ -87,25 +87,34 @@ pub fn access(
 }
 
 /// Checks the addresses of a service. Empty entries of a list are ignored; a list without any address is rejected.
-pub fn checked_urls(texts: &[String]) -> Outcome<Vec<String>> {
+pub fn parse_service_urls(texts: &[String]) -> Outcome<Vec<String>> {
     let is_empty = |text: &String| written::value(text).is_empty();
-    let all_empty = texts.iter().all(is_empty);
-    let entries = texts.iter().filter(|text| all_empty || !is_empty(text));
-    entries.map(|text| checked_url(text)).collect()
+    if let Some(first) = texts.first()
+        && texts.iter().all(is_empty)
+    {
+        return Err(invalid_url(first));
+    }
+    texts
+        .iter()
+        .filter(|text| !is_empty(text))
+        .map(|text| parse_service_url(text))
+        .collect()
 }
 
 /// Checks an address of a service, and removes a slash at its end.
-fn checked_url(text: &str) -> Outcome<String> {
+fn parse_service_url(text: &str) -> Outcome<String> {
     // With quotes around a list, the first address begins with a quote and the last one ends with one.
     let trimmed = written::value(text).trim_matches(['"', '\'']).trim_end_matches('/');
     let address = written::http(trimmed).filter(|(_, host)| !host.is_empty() && !host.contains(['/', '?', '#', '@']));
     match address {
         Some((scheme, host)) => Ok(format!("{scheme}://{host}")),
-        None => {
-            let error = CommandError::new(Exit::Usage, format!("{text:?} is not the address of a service"));
-            Err(error.help("write http://HOST:PORT, or https://HOST:PORT for a service with TLS"))
-        }
+        None => Err(invalid_url(text)),
     }
+}
+
+fn invalid_url(text: &str) -> CommandError {
+    let error = CommandError::new(Exit::Usage, format!("{text:?} is not the address of a service"));
+    error.help("write http://HOST:PORT, or https://HOST:PORT for a service with TLS")
 }
 
 #[cfg(test)]
@@ -121,7 +130,7 @@ mod tests {
             std::fs::write(&key_file, "own-key\n").unwrap();
             std::fs::write(place.0.path().join("other.key"), "other-key\n").unwrap();
             let path = pointer_path(&|name| place.env(name)).unwrap();
-            leave(
+            write_pointer(
                 &path,
                 &Local {
                     url: url.into(),
@@ -174,11 +183,11 @@ mod tests {
 
     #[test]
     fn only_addresses_are_services() {
-        assert_eq!(checked_url("http://h:1/").unwrap(), "http://h:1");
-        assert_eq!(checked_url("https://h:1").unwrap(), "https://h:1");
+        assert_eq!(parse_service_url("http://h:1/").unwrap(), "http://h:1");
+        assert_eq!(parse_service_url("https://h:1").unwrap(), "https://h:1");
         let several = ["\"HTTP://a:1", " http://b:1\"\r", ""].map(str::to_owned);
-        assert_eq!(checked_urls(&several).unwrap(), ["http://a:1", "http://b:1"]);
-        assert_eq!(checked_urls(&[String::new()]).unwrap_err().exit, Exit::Usage);
+        assert_eq!(parse_service_urls(&several).unwrap(), ["http://a:1", "http://b:1"]);
+        assert_eq!(parse_service_urls(&[String::new()]).unwrap_err().exit, Exit::Usage);
         for wrong in [
             "",
             "h:1",
@@ -188,7 +197,7 @@ mod tests {
             "http://u@h",
             "http://h/path",
         ] {
-            assert_eq!(checked_url(wrong).unwrap_err().exit, Exit::Usage, "{wrong}");
+            assert_eq!(parse_service_url(wrong).unwrap_err().exit, Exit::Usage, "{wrong}");
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn start(format: LogFormat, quiet: bool) {
     let requested = std::env::var("HEADWATER_LOG").unwrap_or_default();
     let filter = match written::value(&requested) {
         "" => EnvFilter::new(default),
-        requested => EnvFilter::try_new(with_parts(requested)).unwrap_or_else(|_| EnvFilter::new(default)),
+        requested => EnvFilter::try_new(expand_former_crates(requested)).unwrap_or_else(|_| EnvFilter::new(default)),
     };
 
     let log = tracing_subscriber::fmt()
@@ -73,8 +73,8 @@ const FORMER_CRATES: [(&str, &[&str]); 4] = [
     ("restore", &["past", "point"]),
 ];
 
-/// A directive for a crate also applies to those that were a part of it.
-fn with_parts(filter: &str) -> String {
+/// Repeats each directive for the crates that were split off from its crate, so that a filter from an earlier release still works.
+fn expand_former_crates(filter: &str) -> String {
     let mut added = String::new();
     for (former, parts) in FORMER_CRATES {
         let name = format!("headwater_{former}");
@@ -92,13 +92,16 @@ fn with_parts(filter: &str) -> String {
 mod tests {
     #[test]
     fn the_former_name_of_the_engine_still_selects_its_log() {
-        let all = super::with_parts("info,headwater_actors=debug");
+        let all = super::expand_former_crates("info,headwater_actors=debug");
         assert!(all.starts_with("headwater_api=debug,headwater_backup=debug,headwater_node=debug,"));
         assert!(all.ends_with(",info,headwater_actors=debug"));
         assert_eq!(
-            super::with_parts("headwater_restore"),
+            super::expand_former_crates("headwater_restore"),
             "headwater_past,headwater_point,headwater_restore"
         );
-        assert_eq!(super::with_parts("headwater_restorer=info"), "headwater_restorer=info");
+        assert_eq!(
+            super::expand_former_crates("headwater_restorer=info"),
+            "headwater_restorer=info"
+        );
     }
 }

@@ -99,7 +99,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         scratch: Some(settings.dir.join("scratch")),
     };
     let options = StartOptions {
-        address: advertised(settings),
+        address: advertised_address(settings),
         bootstrap,
         keys: [(KeyRole::Admin, keys.admin), (KeyRole::Agent, keys.agent)],
         log_entries: None,
@@ -225,7 +225,7 @@ pub fn store_uris(settings: &Settings) -> StoreUris {
 }
 
 /// The address at which other nodes reach this one.
-pub fn advertised(settings: &Settings) -> String {
+pub fn advertised_address(settings: &Settings) -> String {
     let listen = settings.listen;
     match &settings.advertise {
         Some(address) => address.clone(),

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-pub use layout::{aligned, fitted};
+pub use layout::{aligned, fit_to_width};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -91,7 +91,7 @@ pub fn table_with_minor(header: &[&str], minor: &[&str], rows: Vec<Vec<String>>,
         rows.iter()
             .map(|row| Vec::from_iter(row.iter().map(|cell| zoned(cell)))),
     );
-    fitted(lines, minor, terminal::width())
+    fit_to_width(lines, minor, terminal::width())
 }
 
 /// Breaks a text into lines of at most `width` columns, between words.

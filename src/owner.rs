@@ -14,7 +14,7 @@ use crate::node::{control_directory, store_uris};
 
 /// Checks the directory of a node, and its stores.
 pub fn require_of_node(settings: &Settings) -> Outcome {
-    require(&settings.dir, &control_directory(&settings.dir))?;
+    require_same_user(&settings.dir, &control_directory(&settings.dir))?;
     require_of_stores(&store_uris(settings))
 }
 
@@ -30,14 +30,18 @@ pub fn require_of_stores(stores: &StoreUris) -> Outcome {
 /// Checks a store, if it is a directory.
 pub fn require_of_store(store: &StoreUri) -> Outcome {
     match store {
-        StoreUri::File(dir) => require(dir, &dir.join(layout::CLAIM)),
+        StoreUri::File(dir) => require_same_user(dir, &dir.join(layout::CLAIM)),
         _ => Ok(()),
     }
 }
 
-/// The daemon's user is the owner of what it has `written`, or else the owner of the directory.
-fn require(dir: &Path, written: &Path) -> Outcome {
-    let daemon = written.metadata().or_else(|_| dir.metadata()).map(|found| found.uid());
+/// Fails unless the daemon could read what this process writes to `dir`. The daemon's user is taken to be the owner of
+/// `daemon_file`, which only a daemon creates, or else the owner of the directory.
+fn require_same_user(dir: &Path, daemon_file: &Path) -> Outcome {
+    let daemon = daemon_file
+        .metadata()
+        .or_else(|_| dir.metadata())
+        .map(|found| found.uid());
     // A network file system may map users, so a new file shows who this process is there.
     let own = tempfile::tempfile_in(dir).and_then(|file| Ok(file.metadata()?.uid()));
     match (daemon, own) {

@@ -19,7 +19,7 @@ use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
 use crate::master_keys;
-use crate::node::{advertised, control_directory, open_disk, store_uris};
+use crate::node::{advertised_address, control_directory, open_disk, store_uris};
 
 /// Open stores and what was found in them.
 pub struct Recovery {
@@ -64,13 +64,13 @@ impl Recovery {
         plan_recovery(&self.contents, self.host.clock.now_ms())
     }
 
-    /// Watches the store for `patience`, and returns an object that was written meanwhile: a sign that a daemon still works.
-    pub async fn sign_of_life(&self, patience: Duration) -> Outcome<Option<String>> {
+    /// Watches the store for `duration`, and returns an object that was written meanwhile: a sign that a daemon still works.
+    pub async fn sign_of_life(&self, duration: Duration) -> Outcome<Option<String>> {
         detect_running_cluster(
             self.opened.objects.as_ref(),
             &self.contents,
             self.host.entropy.number(),
-            patience,
+            duration,
         )
         .await
         .map_err(store_error)
@@ -98,7 +98,7 @@ impl Recovery {
             &separate_stores,
             &self.keyring,
             plan,
-            &advertised(settings),
+            &advertised_address(settings),
         )
         .await
         .map_err(|error| {
@@ -108,7 +108,7 @@ impl Recovery {
     }
 }
 
-/// Rejects a directory that belongs to a node. That of a daemon which never got a number has nothing to lose.
+/// Rejects a directory that belongs to a node. A daemon that never joined has no node number, and nothing to lose.
 pub async fn require_fresh(dir: &Path) -> Outcome {
     let directory = control_directory(dir);
     let exists = directory

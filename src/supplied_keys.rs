@@ -54,7 +54,7 @@ impl SuppliedKeys {
             let mut in_use = None;
             let mut failures = 0_u32;
             loop {
-                // A node with the wrong cluster key is never ready.
+                // API keys wait for a ready node. The cluster key must not, since a node with the wrong one is never ready.
                 if matches!(purpose, Purpose::Cluster(..)) || api.cluster.ready().is_ok() {
                     match self.reload(api, purpose, file.clone(), &mut in_use).await {
                         Ok(()) => failures = 0,
@@ -84,10 +84,10 @@ impl SuppliedKeys {
                 let message = "it contains no API key; `headwater key new --kind api` creates one";
                 return Err(CommandError::new(Exit::Auth, message));
             }
-            // In a rotation, this file may change a little later than that of another daemon. That needs no alert, and in a
-            // cluster with older daemons the two files would take turns.
+            // Another daemon has registered a newer key, and this file will follow in a moment. Registering the old key again would
+            // raise an alert, and in a cluster with older daemons the two keys would keep replacing each other.
             Purpose::Api(_) if was_in_use && !is_valid() => {}
-            // Also if the file is unchanged: a cluster that was just upgraded has to learn which nodes have the key.
+            // An unchanged key is registered too: a cluster that was just upgraded has to learn which nodes have the key.
             Purpose::Api(role) => {
                 api.access.admit(&key, *role, &format!("supplied-{role}")).await?;
                 if !is_valid() {
@@ -101,7 +101,7 @@ impl SuppliedKeys {
                 shared.replace(&key);
                 let dir = dir.clone();
                 let key = key.clone();
-                self.host.blocking(move || keys::keep_of_cluster(&dir, &key)).await?;
+                self.host.blocking(move || keys::store_cluster_key(&dir, &key)).await?;
             }
         }
         *in_use = Some(key);

@@ -44,12 +44,14 @@ pub fn print_json(result: impl Serialize + Send + 'static) {
     }
 }
 
-/// A file has no reader that could stop. It needs no thread, which costs each message two context switches.
+/// Whether standard error is a regular file. A file has no reader that could stop, so the log needs no writer thread, which
+/// would cost each message two context switches.
 fn logs_to_file() -> bool {
     std::fs::metadata("/dev/stderr").is_ok_and(|output| output.is_file())
 }
 
-/// The default hook would wait for a blocked log, and the task would never start again.
+/// Prints a panic without blocking. The default hook would wait for a blocked log, so the task that has panicked would never end
+/// and be restarted.
 fn print_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     errln!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));

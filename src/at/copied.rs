@@ -64,11 +64,11 @@ pub(super) fn date(text: &str) -> Option<&str> {
 
 /// Whether the text is a snapshot's id, such as `20261218T152332Z-db3e`, or its end, `db3e`.
 pub(super) fn is_snapshot(text: &str) -> bool {
-    let is_end = |end: &str| end.len() == 4 && end.bytes().all(|b| b.is_ascii_hexdigit());
+    let is_suffix = |end: &str| end.len() == 4 && end.bytes().all(|b| b.is_ascii_hexdigit());
     let is_time = |time: &str| time.len() == 16 && time.ends_with('Z') && time.as_bytes()[8] == b'T';
     match text.rsplit_once('-') {
-        Some((time, end)) => is_time(time) && is_end(end),
+        Some((time, end)) => is_time(time) && is_suffix(end),
         // Four digits may be a time of day or a year.
-        None => is_end(text) && !text.bytes().all(|b| b.is_ascii_digit()),
+        None => is_suffix(text) && !text.bytes().all(|b| b.is_ascii_digit()),
     }
 }

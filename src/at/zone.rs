@@ -1,4 +1,7 @@
 //! Dates, times of day and time zones, as people write them.
+//!
+//! A text that is not ISO 8601 is read word by word, in any order. Each word sets one of the [`Parts`]: `yesterday 3:25pm CET`
+//! gives a day, a time, `pm` and a zone. A missing zone is the local one, and a missing date the latest that is not in the future.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::DateTimeParser;
@@ -79,7 +82,7 @@ pub(super) fn point_in_time(text: &str, now: &Zoned) -> Option<Result<Timestamp,
     has_parts.then(|| parts.into_timestamp(&text, now))
 }
 
-/// Stores a part of the instant; `Err` if it was given before.
+/// Stores a part of the instant; `Err` if it was given before. `Ok` is always `true`, so that `add_word` can return it.
 fn set_once<T>(part: &mut Option<T>, value: T, word: &str) -> Result<bool, String> {
     match part.replace(value) {
         None => Ok(true),
@@ -269,6 +272,7 @@ fn day(word: &str) -> Result<Option<Day>, String> {
     let date_of =
         |year: i16, month: i16, day: i16| Date::new(year, i8::try_from(month).ok()?, i8::try_from(day).ok()?).ok();
     let no_such_day = || format!("there is no day {word:?}; write it as 2026-11-22");
+    // The year has four digits. If it comes last, dots or a number above 12 decide which of the others is the day.
     let (year, month, day) = match (first, second, third) {
         (1000.., ..) => (first, second, third),
         (_, _, ..1000) => return Ok(None),

@@ -84,7 +84,7 @@ pub enum Role {
 }
 
 impl Role {
-    fn of_key(self) -> KeyRole {
+    fn key_role(self) -> KeyRole {
         match self {
             Role::Viewer => KeyRole::Viewer,
             Role::Operator => KeyRole::Operator,
@@ -109,7 +109,7 @@ impl Access {
                 let file = to.as_deref().map(NewFile::prepare).transpose()?;
                 let request = CreateKey {
                     name,
-                    role: role.map_or(KeyRole::Agent, Role::of_key),
+                    role: role.map_or(KeyRole::Agent, Role::key_role),
                     deployments: deployment,
                     all_deployments,
                 };

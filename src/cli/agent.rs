@@ -79,8 +79,8 @@ impl Agent {
         }
 
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
-        let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;
-        let services = local::checked_urls(&global.service)?;
+        let read_rate = daemon::resolve_from_sources(flags, self.config.as_deref(), agent_read_rate)?;
+        let services = local::parse_service_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
 
         let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;

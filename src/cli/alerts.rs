@@ -54,7 +54,7 @@ impl Alerts {
 }
 
 /// The text of an alert, and the channels whose notification failed.
-pub fn what(view: &AlertView) -> String {
+pub fn alert_text(view: &AlertView) -> String {
     match &view.undelivered {
         Some(reason) => format!("{}; not notified: {reason}", view.text),
         None => view.text.clone(),
@@ -70,7 +70,7 @@ fn list(views: &[AlertView]) -> String {
                 .map_or_else(|| "open".to_owned(), |at| format!("ended {at}")),
             view.begun.clone(),
             view.acknowledged.clone().unwrap_or_else(|| "-".to_owned()),
-            what(view),
+            alert_text(view),
         ]
     });
     table(

@@ -64,11 +64,12 @@ impl Apply {
     }
 
     async fn apply(&self, client: &Client, wanted: &[Wanted], format: Format) -> Outcome {
-        let mut others: Vec<DeploymentView> = client.get(DEPLOYMENTS).await?;
+        // Each deployment of the file is removed from this list below.
+        let mut not_in_file: Vec<DeploymentView> = client.get(DEPLOYMENTS).await?;
         let mut entries = Vec::new();
         for deployment in wanted {
-            let current = match others.iter().position(|view| view.name == deployment.name) {
-                Some(index) => Some(fetch_current(client, others.remove(index), deployment).await?),
+            let current = match not_in_file.iter().position(|view| view.name == deployment.name) {
+                Some(index) => Some(fetch_current(client, not_in_file.remove(index), deployment).await?),
                 None => None,
             };
             entries.push(plan::of(
@@ -97,6 +98,7 @@ impl Apply {
                 let sent = send(client, entry).await;
                 entry.applied = sent.is_ok();
                 entry.errors.extend(sent.clone().err().map(|error| error.message));
+                // `and` keeps the first error.
                 outcome = outcome.and(sent.map_err(|error| CommandError {
                     message: format!("cannot apply {}: {}", entry.name, error.message),
                     ..error
@@ -107,7 +109,7 @@ impl Apply {
         let report = Report {
             dry_run: self.dry_run,
             deployments: entries,
-            not_in_file: others.into_iter().map(|view| view.name).collect(),
+            not_in_file: not_in_file.into_iter().map(|view| view.name).collect(),
         };
         format.print(&report, Report::text).and(outcome)
     }
@@ -160,7 +162,7 @@ async fn fetch_current(client: &Client, deployment: DeploymentView, wanted: &Wan
     Ok(Current {
         deployment,
         schedule: client.get(&route).await?,
-        preview: schedule::tried(client, &route, &wanted.schedule).await?,
+        preview: schedule::fetch_preview(client, &route, &wanted.schedule).await?,
     })
 }
 
@@ -188,7 +190,7 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
             }
             Request::Filter(body) => {
                 let view: DeploymentView = client.post(&format!("{route}/filter"), body).await?;
-                entry.notes.extend(deployment::left(&view));
+                entry.notes.extend(deployment::leaving_text(&view));
                 last = Some(view);
             }
             Request::Schedule(body) => {

@@ -104,7 +104,7 @@ impl Cluster {
             Cluster::Remove { node, dry_run, yes } => {
                 let view: ClusterView = client.get("/api/v1/cluster").await?;
                 let about = match view.nodes.iter().find(|known| known.id == *node) {
-                    Some(leaving) => after_removal(&view, leaving),
+                    Some(leaving) => removal_text(&view, leaving),
                     None if *dry_run => {
                         let error = CommandError::new(Exit::NotFound, format!("there is no node {node}"));
                         return Err(error.help("`headwater cluster status` lists the nodes"));
@@ -114,7 +114,7 @@ impl Cluster {
                 };
 
                 if *dry_run {
-                    let plan = json!({ "node": node, "replica_sets": owned(&view, *node), "may_fail_then": may_fail_without(&view, *node) });
+                    let plan = json!({ "node": node, "replica_sets": replica_sets_of(&view, *node), "may_fail_then": may_fail_without(&view, *node) });
                     return preview::print(format, plan, &about);
                 }
 
@@ -122,7 +122,7 @@ impl Cluster {
                 client.remove(&format!("/api/v1/cluster/nodes/{node}")).await?
             }
             Cluster::AcceptClock { yes } => accept_clock(client, *yes).await?,
-            // This command needs no service, and was run before one was looked for.
+            // `cli::run` runs this command itself, since it needs no service.
             Cluster::Recover(_) => return Ok(()),
         };
 
@@ -193,7 +193,7 @@ fn may_fail_without(view: &ClusterView, removed: u64) -> usize {
     )
 }
 
-fn owned(view: &ClusterView, node: u64) -> Vec<String> {
+fn replica_sets_of(view: &ClusterView, node: u64) -> Vec<String> {
     let of_node = view.nodes.iter().filter(|known| known.id == node);
     of_node
         .flat_map(|known| known.replica_sets.iter().map(ToString::to_string))
@@ -201,9 +201,9 @@ fn owned(view: &ClusterView, node: u64) -> Vec<String> {
 }
 
 /// What happens when a node is removed, in sentences.
-fn after_removal(view: &ClusterView, leaving: &NodeView) -> String {
+fn removal_text(view: &ClusterView, leaving: &NodeView) -> String {
     let NodeView { id, address, .. } = leaving;
-    let owned = match owned(view, *id).as_slice() {
+    let takeover = match replica_sets_of(view, *id).as_slice() {
         sets if sets.is_empty() || view.nodes.len() < 2 => String::new(),
         sets => format!(" Other nodes take over {}.", sets.join(", ")),
     };
@@ -217,7 +217,7 @@ fn after_removal(view: &ClusterView, leaving: &NodeView) -> String {
         ),
     };
     format!(
-        "Node {id} ({address}) will leave the cluster permanently.{owned} {then} Its keys stay valid until you run \
+        "Node {id} ({address}) will leave the cluster permanently.{takeover} {then} Its keys stay valid until you run \
          `headwater access revoke NAME`."
     )
 }
@@ -247,16 +247,16 @@ fn text(view: &ClusterView) -> String {
 
     if let Some(upgrade) = &view.upgrade {
         out.push('\n');
-        out.push_str(&waiting(view, upgrade));
+        out.push_str(&upgrade_text(view, upgrade));
     }
     out
 }
 
 /// Which nodes an upgrade waits for, and what to do about them.
-fn waiting(view: &ClusterView, upgrade: &UpgradeView) -> String {
+fn upgrade_text(view: &ClusterView, upgrade: &UpgradeView) -> String {
     let nodes = view.nodes.iter().filter(|node| upgrade.waits_for.contains(&node.id));
     let (silent, old): (Vec<&NodeView>, Vec<&NodeView>) = nodes.partition(|node| !node.answers);
-    let named = |nodes: &[&NodeView]| {
+    let list_ids = |nodes: &[&NodeView]| {
         let ids: Vec<String> = nodes.iter().map(|node| node.id.to_string()).collect();
         format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
     };
@@ -264,12 +264,12 @@ fn waiting(view: &ClusterView, upgrade: &UpgradeView) -> String {
     let version = &upgrade.version;
     let mut remedies = Vec::new();
     if !old.is_empty() {
-        remedies.push(format!("upgrade {}", named(&old)));
+        remedies.push(format!("upgrade {}", list_ids(&old)));
     }
     if !silent.is_empty() {
         remedies.push(format!(
             "start {} again, or remove it with `headwater cluster remove {}`",
-            named(&silent),
+            list_ids(&silent),
             silent[0].id
         ));
     }
@@ -372,16 +372,16 @@ mod tests {
     fn the_preview_of_a_removal_names_what_others_take_over_and_what_may_fail_then() {
         let mut view = view();
         view.nodes[2].replica_sets = vec!["shop/rs0".parse().unwrap()];
-        let shown = after_removal(&view, &view.nodes[2]);
+        let shown = removal_text(&view, &view.nodes[2]);
         assert!(
             shown.contains("Other nodes take over shop/rs0. 2 nodes will remain, and none of them may fail."),
             "{shown}"
         );
         view.nodes.extend([node(4), node(5)]);
-        let shown = after_removal(&view, &view.nodes[1]);
+        let shown = removal_text(&view, &view.nodes[1]);
         assert!(shown.contains("4 nodes will remain, of which 1 may fail."), "{shown}");
         view.nodes.truncate(1);
-        assert!(after_removal(&view, &view.nodes[0]).contains("It is the only node"));
+        assert!(removal_text(&view, &view.nodes[0]).contains("It is the only node"));
     }
 
     #[test]

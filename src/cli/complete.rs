@@ -246,7 +246,7 @@ mod tests {
         let offered = |line: &str| -> Vec<String> {
             let typed: Vec<_> = arguments(line).into_iter().map(Into::into).collect();
             let last = typed.len() - 1;
-            let found = clap_complete::engine::complete(&mut without_help(Cli::described()), typed, last, None);
+            let found = clap_complete::engine::complete(&mut without_help(Cli::definition()), typed, last, None);
             let found = found.unwrap().into_iter();
             found
                 .map(|one| one.get_value().to_string_lossy().into_owned())

@@ -9,7 +9,7 @@ use crate::output::Format;
 
 /// Every visible command with the words that call it, as on a terminal of 80 columns.
 pub fn every_command() -> Vec<(String, Command)> {
-    let mut program = Cli::described().term_width(80).disable_help_subcommand(true);
+    let mut program = Cli::definition().term_width(80).disable_help_subcommand(true);
     program.build();
 
     let mut found = Vec::new();

@@ -118,7 +118,7 @@ impl Daemon {
             return Err(error.help("pass the --advertise address of every node with --join"));
         }
 
-        let keys = keys::of_node(&settings.dir)?;
+        let keys = keys::read_or_create_node_keys(&settings.dir)?;
         let listen = settings.listen;
         if !listen.ip().is_loopback() && settings.tls.is_none() {
             tracing::warn!(%listen, "listening on the network without TLS: keys and data are sent unencrypted; set net.tls");
@@ -175,11 +175,11 @@ pub fn settings<const N: usize>(
     flags: [(Key, &'static str, Option<String>); N],
     config: Option<&Path>,
 ) -> Outcome<Settings> {
-    resolved(flags, config, Settings::resolve)
+    resolve_from_sources(flags, config, Settings::resolve)
 }
 
 /// What `resolve` makes of flags, environment and file.
-pub fn resolved<T, const N: usize>(
+pub fn resolve_from_sources<T, const N: usize>(
     flags: [(Key, &'static str, Option<String>); N],
     config: Option<&Path>,
     resolve: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
@@ -209,7 +209,7 @@ pub async fn start(settings: &Settings, keys: keys::Keys, bootstrap: bool) -> Ou
     let started = node::start_node(settings, keys, bootstrap, &cluster_key).await;
     let node = started.map_err(cannot_start)?;
     if settings.cluster_key.is_some() {
-        keys::keep_of_cluster(&settings.dir, &cluster_key)?;
+        keys::store_cluster_key(&settings.dir, &cluster_key)?;
     }
     Ok(node)
 }
@@ -225,7 +225,7 @@ async fn cluster_key(settings: &Settings) -> Outcome<String> {
     // A node that has joined a cluster may be restarted without --join. It must not create a key, which would lock it out.
     let may_create =
         settings.join.is_empty() && (has_key || !node::has_joined(settings).await.map_err(cannot_start)?);
-    keys::of_cluster(dir, file, may_create)
+    keys::load_cluster_key(dir, file, may_create)
 }
 
 /// Serves requests until `stop` resolves.

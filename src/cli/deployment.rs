@@ -164,7 +164,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn given(self) -> Option<NamespaceFilter> {
+    fn into_filter(self) -> Option<NamespaceFilter> {
         let filter = NamespaceFilter {
             include: self.ns_include,
             exclude: self.ns_exclude,
@@ -201,7 +201,7 @@ impl Deployment {
                     snapshot_interval_seconds: snapshot_interval,
                     encrypt: (encrypt || no_encrypt).then_some(encrypt),
                     stop_balancer,
-                    filter: filter.given(),
+                    filter: filter.into_filter(),
                 };
                 let view: DeploymentView = client.post("/api/v1/deployments", &request).await?;
                 let view = until_reached(client, view).await;
@@ -216,7 +216,7 @@ impl Deployment {
                 ns_all,
                 yes,
             } => {
-                let filter = filter.given().or(ns_all.then(NamespaceFilter::default));
+                let filter = filter.into_filter().or(ns_all.then(NamespaceFilter::default));
                 // A variable that is set for all commands must not change the source along with the filter.
                 let changes_source = filter.is_none() || source.is_on_command_line() || new_source;
                 let change = if changes_source {
@@ -324,7 +324,7 @@ async fn remove(client: &Client, name: DeploymentName, dry_run: bool, yes: bool,
     let notice = trash::deletion_notice(client).await?;
 
     if dry_run {
-        let timeline = timeline::of(client, &name).await?;
+        let timeline = timeline::fetch(client, &name).await?;
         let (lost, about) = losses::of_removal(&name, &timeline);
         let snapshots: Vec<_> = timeline.snapshots.iter().map(|view| &view.id).collect();
         let plan = json!({ "deployment": name, "snapshots": snapshots, "no_longer_restorable": lost });
@@ -333,7 +333,7 @@ async fn remove(client: &Client, name: DeploymentName, dry_run: bool, yes: bool,
 
     if !yes {
         // If the store cannot be read there is no timeline. The deployment can be removed all the same.
-        let about = match timeline::of(client, &name).await {
+        let about = match timeline::fetch(client, &name).await {
             Ok(timeline) => losses::of_removal(&name, &timeline).1,
             Err(_) => format!("{name} and every snapshot of it will be removed."),
         };
@@ -357,20 +357,20 @@ async fn wait_for_initial_sync(client: &Client, mut view: DeploymentView) -> Out
     Ok(view)
 }
 
-/// Whether a filter has include patterns, and the names of the source's collections are still to come.
+/// Whether the filter has include patterns that are not yet checked against the names of the source's collections.
 pub(super) fn awaits_names(view: &DeploymentView) -> bool {
-    let is_unnamed = |set: &ReplicaSetStatus| set.unmatched_patterns.is_none() && set.troubles.is_empty();
-    !view.filter.include.is_empty() && (view.replica_sets.is_empty() || view.replica_sets.iter().any(is_unnamed))
+    let is_unchecked = |set: &ReplicaSetStatus| set.unmatched_patterns.is_none() && set.troubles.is_empty();
+    !view.filter.include.is_empty() && (view.replica_sets.is_empty() || view.replica_sets.iter().any(is_unchecked))
 }
 
 /// Waits until an agent has reached the source and the include patterns are checked, or it has reported why it cannot.
 pub(super) async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentView {
     let began = Instant::now();
     let is_pending = |view: &DeploymentView| {
-        // The first report of a stream tells what the agent may not read.
-        (view.replica_sets.iter().all(|set| set.agent.is_none()) || awaits_names(view))
-            && view.unreached.is_none()
-            && view.state == DeploymentState::Active
+        // An agent shows only after its first report, which also says what it may not read.
+        let awaits_agent = view.replica_sets.iter().all(|set| set.agent.is_none());
+        let may_progress = view.unreached.is_none() && view.state == DeploymentState::Active;
+        may_progress && (awaits_agent || awaits_names(view))
     };
 
     while is_pending(&view) && began.elapsed() < REACHED_WITHIN {
@@ -388,11 +388,11 @@ fn warnings(view: &DeploymentView) -> String {
     let notes: String = view.remarks.iter().map(|remark| format!("\nnote: {remark}")).collect();
     notes
         + &status::warnings(&view.name, &view.warnings)
-        + &left(view).map_or_else(String::new, |text| format!("\n{text}"))
+        + &leaving_text(view).map_or_else(String::new, |text| format!("\n{text}"))
 }
 
 /// What a change of the filter takes out of the backup.
-pub(super) fn left(view: &DeploymentView) -> Option<String> {
+pub(super) fn leaving_text(view: &DeploymentView) -> Option<String> {
     let leaving = view.leaving.as_ref()?;
     Some(format!(
         "These collections leave the backup: {leaving}. `headwater trash list` shows whether, and how long, their last point in \
@@ -442,7 +442,7 @@ fn require_oplog(view: &DeploymentView) -> Outcome {
     .help(help))
 }
 
-/// A source counts as a replica set until an agent finds out more, which is no reason to call it one.
+/// The kind of the source. Until an agent has reached it, the daemon reports "replica set" as a mere default.
 fn kind(view: &DeploymentView) -> &str {
     if view.replica_sets.is_empty() {
         "not known yet"
@@ -477,7 +477,7 @@ fn state(view: &DeploymentView) -> String {
     .to_owned()
 }
 
-fn encrypted(view: &DeploymentView) -> String {
+fn encryption_text(view: &DeploymentView) -> String {
     match &view.encryption {
         Some(encryption) => format!("with master key {}", encryption.master_key),
         None => "no".to_owned(),
@@ -524,7 +524,7 @@ fn show(view: &DeploymentView, format: Format) -> Outcome {
             ("source", view.uri.clone()),
             ("backs up", view.filter.to_string()),
             ("snapshots every", interval(view)),
-            ("encrypted", encrypted(view)),
+            ("encrypted", encryption_text(view)),
         ];
         format!(
             "{}\n{}{}",

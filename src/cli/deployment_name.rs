@@ -8,7 +8,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
 
-/// `NAME` or `NAME/MEMBER`.
+/// What the user has named: a deployment as `NAME`, or one of its replica sets as `NAME/MEMBER`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The deployment.
@@ -45,15 +45,15 @@ pub async fn or_only(client: &Client, given: Option<DeploymentName>) -> Outcome<
     }
 }
 
-fn only(mut names: Vec<DeploymentName>) -> Outcome<DeploymentName> {
-    match (names.pop(), names.as_slice()) {
-        (Some(only), []) => Ok(only),
-        (None, _) => {
+fn only(names: Vec<DeploymentName>) -> Outcome<DeploymentName> {
+    match names.as_slice() {
+        [only] => Ok(only.clone()),
+        [] => {
             let error = CommandError::new(Exit::NotFound, "no deployment is protected yet");
             Err(error.help("add one with `headwater deployment add NAME --uri URI`"))
         }
-        (Some(last), others) => {
-            let names: Vec<&str> = others.iter().chain([&last]).map(DeploymentName::as_str).collect();
+        several => {
+            let names: Vec<&str> = several.iter().map(DeploymentName::as_str).collect();
             let message = format!("there are {} deployments: {}", names.len(), names.join(", "));
             Err(CommandError::new(Exit::Usage, message).help("specify one of them"))
         }
@@ -72,7 +72,8 @@ impl Named {
         }
     }
 
-    /// The replica sets that are meant: the named one, or all of a sharded cluster. `None` stands for the only one.
+    /// The `replica_set` of each request that a command must send: the named one, or every member of a sharded cluster. For a
+    /// deployment with a single replica set it is `[None]`: one request that names no set.
     pub async fn members(&self, client: &Client) -> Outcome<Vec<Option<String>>> {
         self.members_with(client, true).await
     }

@@ -40,12 +40,12 @@ impl Doctor {
     /// Runs the command.
     pub async fn run(self, global: Global) -> Outcome {
         let diagnoses = match &self.config {
-            Some(file) => of_settings(file).await?,
+            Some(file) => diagnose_settings(file).await?,
             None => global
                 .client()?
                 .get_patiently("/api/v1/doctor")
                 .await
-                .map_err(with_local_test)?,
+                .map_err(suggest_local_test)?,
         };
         global
             .output
@@ -66,7 +66,7 @@ impl Doctor {
     }
 }
 
-fn with_local_test(mut error: CommandError) -> CommandError {
+fn suggest_local_test(mut error: CommandError) -> CommandError {
     if let (Exit::Unreachable, Some(help)) = (error.exit, &mut error.help) {
         help.push_str(". If the daemon does not start, run `headwater doctor --config FILE` on its machine");
     }
@@ -74,7 +74,7 @@ fn with_local_test(mut error: CommandError) -> CommandError {
 }
 
 /// Tests a settings file on this machine.
-pub async fn of_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
+pub async fn diagnose_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
     let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     Ok(match daemon::settings([], Some(file)) {
         Ok(settings) => {

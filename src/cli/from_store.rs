@@ -67,7 +67,7 @@ impl FromStore {
         options
     }
 
-    /// What to read; `None` if a daemon is asked.
+    /// The store that the command must read by itself; `None` without `--store` and `--config`, when it asks a daemon.
     pub fn wanted(&self, deployment: Option<&DeploymentName>) -> Option<Wanted> {
         (self.store.is_some() || self.config.is_some()).then(|| Wanted {
             options: self.clone(),
@@ -150,7 +150,7 @@ impl Wanted {
         })?;
 
         if format == Format::Table {
-            output::remark(&origin(&plan.report));
+            output::remark(&origin_text(&plan.report));
         }
         for loss in &plan.report.losses {
             output::remark(&format!("warning: {loss}"));
@@ -170,8 +170,8 @@ impl Wanted {
     }
 }
 
-/// What was read, and how new it is. A catalog is written within a second of a change, so the oplog shows the age.
-fn origin(report: &Report) -> String {
+/// What was read, and how new it is. The age is that of the replica set whose oplog ends first.
+fn origin_text(report: &Report) -> String {
     let tips = report
         .replica_sets
         .iter()

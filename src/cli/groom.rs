@@ -87,6 +87,7 @@ async fn wait_for_grooms(
     let mut waiting = Waiting::start(format!("the groom of {name}"));
     loop {
         let now: Vec<GroomView> = client.get(route).await?;
+        // `asked_ms` identifies a pending request. It is gone, or that of a later request, once the groom has ended.
         let is_done = |earlier: &GroomView| {
             let view = now.iter().find(|view| view.replica_set == earlier.replica_set);
             view.is_none_or(|view| view.asked_ms != earlier.asked_ms || view.asked_ms.is_none())

@@ -11,7 +11,7 @@ use crate::restore_point;
 
 /// The snapshots of this instant or an earlier one, in milliseconds since 1970. Left out are kept and held ones, and the
 /// newest undamaged one of each replica set, so that something can always be restored.
-pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
+pub fn deletable_up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     let mut newest: BTreeMap<ReplicaSetId, _> = BTreeMap::new();
     for view in views.iter().filter(|view| view.complete && view.damaged.is_none()) {
         // The daemon lists the newest last. After a wrong clock, an earlier incarnation may have later positions.
@@ -27,7 +27,7 @@ pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
 }
 
 /// What will happen, in a sentence for the confirmation.
-pub fn about(name: &DeploymentName, deleted: &[SnapshotView]) -> String {
+pub fn deletion_text(name: &DeploymentName, deleted: &[SnapshotView]) -> String {
     let data: u64 = deleted.iter().map(|view| view.logical_bytes).sum();
     let ids: Vec<&str> = deleted.iter().map(|view| view.id.as_str()).collect();
     let last = deleted.iter().filter_map(|view| view.at).max();
@@ -55,8 +55,8 @@ pub struct Lost {
     pub before: Option<Position>,
 }
 
-/// The instants that cannot be restored without these snapshots. Every instant of a range needs a snapshot at or before it,
-/// and none before a repair gives an instant after it.
+/// The points in time that cannot be restored without these snapshots. Each needs a snapshot at or before it, from which the oplog
+/// is replayed. A replay cannot cross a repair, so the points after a repair need its snapshot or a later one.
 pub fn lost(timeline: &Timeline, deleted: &[&SnapshotId]) -> Vec<Lost> {
     let mut lost = Vec::new();
 
@@ -111,12 +111,12 @@ fn lost_in_range(timeline: &Timeline, range: &TimelineRange, deleted: &[&Snapsho
 
 fn is_in_range(view: &SnapshotView, range: &TimelineRange) -> bool {
     // The snapshot of a sharded cluster carries the incarnation of its first member only.
-    let is_of_set = view.replica_set == range.replica_set && view.incarnation == range.incarnation
-        || view.members.contains(&range.replica_set);
+    let is_own_snapshot = view.replica_set == range.replica_set && view.incarnation == range.incarnation;
+    let covers_set = is_own_snapshot || view.members.contains(&range.replica_set);
     let is_within = view
         .at
         .is_some_and(|at| (range.range.from..=range.range.to).contains(&at));
-    view.complete && is_of_set && is_within
+    view.complete && covers_set && is_within
 }
 
 /// The result of [`lost`], as a sentence.
@@ -266,7 +266,7 @@ mod tests {
             snapshot("other", 5, serde_json::json!({ "replica_set": "shop/rs1" })),
         ];
         for (last_ms, expected) in [(9_999, vec![]), (10_000, vec!["old"]), (99_000, vec!["old", "damaged"])] {
-            let going = up_to(all.clone(), last_ms);
+            let going = deletable_up_to(all.clone(), last_ms);
             let ids: Vec<&str> = going.iter().map(|view| view.id.as_str()).collect();
             assert_eq!(ids, expected, "up to {last_ms}");
         }

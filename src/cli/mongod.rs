@@ -104,19 +104,19 @@ impl Mongod {
     }
 
     /// Makes the data directory an empty one.
-    pub fn empty(&self) -> Outcome {
+    pub fn clear_data(&self) -> Outcome {
         // If it cannot be removed, it cannot be created either.
         _ = fs::remove_dir_all(self.data());
         fs::create_dir(self.data()).map_err(|error| file_error("make", &self.data(), &error))
     }
 
-    /// Makes a restored directory its data directory. [`Mongod::leave`] ends that.
-    pub fn enter(&self, restored: &Path) -> Outcome {
+    /// Makes a restored directory its data directory. [`Mongod::shut_down`] ends that.
+    pub fn use_directory(&self, restored: &Path) -> Outcome {
         symlink(restored, self.data()).map_err(|error| file_error("create", &self.data(), &error))
     }
 
     /// Shuts the server down cleanly, and leaves nothing in a restored directory that its owner cannot open.
-    pub async fn leave(mut self) -> Outcome {
+    pub async fn shut_down(mut self) -> Outcome {
         let mut is_clean = true;
         if let Some(server) = &mut self.server
             && let Some(process) = server.id().and_then(|id| Pid::from_raw(id as i32))
@@ -125,7 +125,11 @@ impl Mongod {
             _ = kill_process(process, Signal::TERM);
             is_clean = server.wait().await.is_ok_and(|status| status.success());
         }
-        let error = if is_clean { None } else { Some(self.ended().await) };
+        let error = if is_clean {
+            None
+        } else {
+            Some(self.wait_for_exit().await)
+        };
 
         if let Some(mut input) = self.cleaner.stdin.take() {
             // Without this line, the cleaner would kill whatever process has the id of the server by now.
@@ -169,7 +173,7 @@ impl Mongod {
         self.server = Some(spawn().map_err(|error| file_error("run", &self.program, &error))?);
 
         while !self.read_log().contains(READY) {
-            if let Ok(error) = tokio::time::timeout(POLL_INTERVAL, self.ended()).await {
+            if let Ok(error) = tokio::time::timeout(POLL_INTERVAL, self.wait_for_exit()).await {
                 return Err(error);
             }
         }
@@ -187,7 +191,7 @@ impl Mongod {
     }
 
     /// Waits until the server ends, and tells why it did.
-    pub async fn ended(&mut self) -> CommandError {
+    pub async fn wait_for_exit(&mut self) -> CommandError {
         if let Some(server) = &mut self.server {
             _ = server.wait().await;
         }

@@ -47,7 +47,7 @@ impl Limits {
 }
 
 /// An optional instant, with the whole id if it names a snapshot.
-pub(super) async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
+pub(super) async fn resolve_snapshot_id(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
     match at {
         Some(at) => snapshot_id::of_point_in_time(client, &source.deployment, at)
             .await

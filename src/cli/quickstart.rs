@@ -65,7 +65,7 @@ impl Quickstart {
         let uri = self.source.read()?;
         let settings = self.setup.settings()?;
         let dir = settings.dir.clone();
-        let keys = keys::of_node(&dir)?;
+        let keys = keys::read_or_create_node_keys(&dir)?;
 
         let listen = settings.listen;
         let url = url_of(listen);
@@ -100,10 +100,10 @@ impl Quickstart {
         let serving = daemon::serve(&node, listen, until_stopped);
 
         let display = async {
-            while tokio::time::timeout(READY_WITHIN, ready(&client)).await.is_err() {
+            while tokio::time::timeout(READY_WITHIN, until_ready(&client)).await.is_err() {
                 errln!("waiting for the daemon: {}", daemon::status_line(&node));
             }
-            if let Err(error) = leave_pointer(&url, &dir) {
+            if let Err(error) = write_pointer(&url, &dir) {
                 errln!(
                     "warning: {}; other commands need --service and --key-file",
                     error.message
@@ -115,7 +115,7 @@ impl Quickstart {
         let agent = async {
             // An agent that started before the service listens would only report errors.
             tokio::select! {
-                () = ready(&client) => {}
+                () = until_ready(&client) => {}
                 () = stop_requested(stopped.clone()) => return Ok(()),
             }
             agent::run(agent_settings, stopped.clone()).await
@@ -148,7 +148,7 @@ impl Quickstart {
         ));
         progress.say(&format!("  state    {}", dir.display()));
 
-        let deployment = self.protect(client, uri, &progress).await?;
+        let deployment = self.add_or_resume(client, uri, &progress).await?;
         progress.say(&format!(
             "  source   {} as deployment {}",
             redact::uri(uri),
@@ -187,7 +187,7 @@ impl Quickstart {
 
     /// Adds the deployment, or continues that of an earlier run: with the new connection string if that leads to the same
     /// data, else with the former one if both name the same hosts.
-    async fn protect(&self, client: &Client, uri: &str, progress: &Progress) -> Outcome<DeploymentView> {
+    async fn add_or_resume(&self, client: &Client, uri: &str, progress: &Progress) -> Outcome<DeploymentView> {
         let request = AddDeployment {
             name: self.name.clone(),
             uri: uri.to_owned(),
@@ -233,7 +233,7 @@ impl Quickstart {
             }
 
             if let Some((set, set_range)) = first
-                && let Some(range) = self.restorable(client, set_range).await?
+                && let Some(range) = self.restorable_range(client, set_range).await?
             {
                 let deployments = status
                     .deployments
@@ -257,7 +257,7 @@ impl Quickstart {
     }
 
     /// What can be restored of the deployment once one replica set has a range. A sharded cluster needs all its members.
-    async fn restorable(&self, client: &Client, of_set: Range) -> Outcome<Option<Range>> {
+    async fn restorable_range(&self, client: &Client, of_set: Range) -> Outcome<Option<Range>> {
         let path = format!("/api/v1/deployments/{}", self.name);
         if client.get::<DeploymentView>(&path).await?.kind != "sharded cluster" {
             return Ok(Some(of_set));
@@ -301,19 +301,19 @@ async fn stop_requested(mut stop: watch::Receiver<bool>) {
 }
 
 /// Waits without a limit: a daemon that waits for its store must keep running, to send the alert.
-async fn ready(client: &Client) {
+async fn until_ready(client: &Client) {
     while !client.is_ready().await {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// Writes the file by which other commands of this user find the address and the key.
-fn leave_pointer(url: &str, dir: &Path) -> Outcome {
+fn write_pointer(url: &str, dir: &Path) -> Outcome {
     let Some(path) = local::pointer_path(&typed::variable) else {
         return Ok(());
     };
     let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-    local::leave(
+    local::write_pointer(
         &path,
         &Local {
             url: url.to_owned(),

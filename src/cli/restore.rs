@@ -1,4 +1,8 @@
 //! `headwater restore`: restores data as they were at a point in time.
+//!
+//! [`Restore::run`] checks the options, asks the daemon for a plan, has the user confirm it, and starts the restore. A daemon
+//! writes to servers itself, and the command only watches. Dumps ([`archive`]) and data directories ([`receive`]) are streamed
+//! to this process, which writes them.
 
 mod addition;
 pub mod archive;
@@ -43,7 +47,7 @@ use if_empty::{NothingToDo, TypedAt};
 use mongod_conf::MongodConf;
 use receive::Directories;
 use rules::RuleOptions;
-use text::few;
+use text::abbreviate_list;
 pub use text::warnings;
 
 /// Restore data to any point in time.
@@ -319,7 +323,7 @@ impl Restore {
         };
 
         done.remarks.extend(misleading_name);
-        // The restore was ordered by its position, so only the plan knows that the user meant the present.
+        // The first plan knows more than that of the finished restore, which was ordered by a position even if the user said "latest".
         done.plan.behind = plan.behind;
         done.plan.after_losses = plan.after_losses;
         done.plan.server = plan.server;
@@ -488,7 +492,7 @@ impl Restore {
 
         let drops = match plan.dropped.as_slice() {
             [] => String::new(),
-            dropped => format!(" It replaces these collections there: {}.", few(dropped)),
+            dropped => format!(" It replaces these collections there: {}.", abbreviate_list(dropped)),
         };
         let protected = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
         let protected = protected.map_or(String::new(), |name| format!(", which is the source of {name}"));
@@ -530,7 +534,7 @@ pub async fn start(
     planned(async || client.post_idempotent(&path, &order).await).await
 }
 
-/// Repeats the request until the service has made the plan.
+/// Sends a request that needs a plan, and repeats it while the service answers that it is still planning.
 pub async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
@@ -570,7 +574,7 @@ pub fn complete(done: &RestoreView) -> Outcome {
 }
 
 /// The source of the restore, as text.
-pub fn of(plan: &RestorePlanView) -> String {
+pub fn source_text(plan: &RestorePlanView) -> String {
     match plan.members.as_slice() {
         [] if plan.incarnation.0 > 1 => format!("{}, incarnation {}", plan.replica_set, plan.incarnation),
         [] => plan.replica_set.to_string(),

@@ -101,7 +101,7 @@ fn state(view: &RestoreView) -> String {
     }
 }
 
-fn done(view: &RestoreView) -> String {
+fn progress_text(view: &RestoreView) -> String {
     match view.state {
         // The counts are those of the last load, and not of the target.
         _ if view.follower.as_ref().is_some_and(|follower| follower.at.is_some()) => "-".to_owned(),
@@ -130,7 +130,7 @@ fn list(views: &[RestoreView]) -> String {
                 restore_point::short_position(view.plan.at),
                 view.plan.to.clone(),
                 state(view),
-                done(view),
+                progress_text(view),
             ]
         })
         .collect();
@@ -147,11 +147,11 @@ pub fn text(view: &RestoreView) -> String {
     let mut facts = Vec::from_iter(warnings.into_iter().map(|text| ("warning", text)));
     facts.extend([
         ("restore", view.id.to_string()),
-        ("of", restore::of(&view.plan)),
+        ("of", restore::source_text(&view.plan)),
         ("at", restore_point::position(view.plan.at)),
         ("to", view.plan.to.clone()),
         ("state", state(view)),
-        ("done", done(view)),
+        ("done", progress_text(view)),
         ("created", view.created.clone()),
     ]);
 

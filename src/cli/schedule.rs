@@ -214,15 +214,15 @@ impl Schedule {
             }
             Schedule::Set { name, change, .. } => {
                 let current: ScheduleView = client.get(&route(&name)).await?;
-                let changed = tried(client, &route(&name), &change.request()?).await?;
-                format.print(&changed, |changed| tried_text(&current, changed))
+                let changed = fetch_preview(client, &route(&name), &change.request()?).await?;
+                format.print(&changed, |changed| preview_text(&current, changed))
             }
         }
     }
 }
 
 /// The schedule as a change would make it.
-pub(super) async fn tried(client: &Client, route: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
+pub(super) async fn fetch_preview(client: &Client, route: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
     let json = serde_json::to_string(change).map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     let json = utf8_percent_encode(&json, NON_ALPHANUMERIC);
     let needs = change
@@ -231,7 +231,7 @@ pub(super) async fn tried(client: &Client, route: &str, change: &ScheduleChange)
     client.get_needing(&needs, &format!("{route}?change={json}")).await
 }
 
-fn tried_text(current: &ScheduleView, changed: &ScheduleView) -> String {
+fn preview_text(current: &ScheduleView, changed: &ScheduleView) -> String {
     let would_expire = |view: &&SnapshotView| {
         let was_kept = current
             .snapshots
@@ -366,12 +366,12 @@ mod tests {
             }))
             .unwrap()
         };
-        let shown = tried_text(&view(24, &["window"]), &view(1, &[]));
+        let shown = preview_text(&view(24, &["window"]), &view(1, &[]));
         assert!(
             shown.contains("would expire now: s1.") && shown.contains("from 24 h to 1 h"),
             "{shown}"
         );
-        let shown = tried_text(&view(1, &["its date"]), &view(1, &["its date"]));
+        let shown = preview_text(&view(1, &["its date"]), &view(1, &["its date"]));
         assert!(!shown.contains("s1.") && !shown.contains("shrink"), "{shown}");
     }
 }

@@ -239,7 +239,7 @@ fn taken_text(view: &SnapshotView) -> String {
         return format!(
             "{warning}{}\nnext: headwater restore {} --at snapshot:{} --to-dir ./dump",
             show_text(view),
-            restored_as(view),
+            name_for_restore(view),
             view.id
         );
     }
@@ -252,7 +252,7 @@ fn taken_text(view: &SnapshotView) -> String {
 fn show_text(view: &SnapshotView) -> String {
     let mut facts = vec![
         ("snapshot", view.id.to_string()),
-        ("of", of(view)),
+        ("of", source_text(view)),
         ("state", state(view)),
         ("point in time", point_in_time(view)),
         ("created", format!("{} ({})", view.created, view.reason)),
@@ -289,7 +289,7 @@ fn show_text(view: &SnapshotView) -> String {
             ),
         ));
     }
-    facts.extend(differed(view).map(|remark| ("repair", remark)));
+    facts.extend(repair_remark(view).map(|remark| ("repair", remark)));
     if let Some(reason) = &view.possibly_inconsistent {
         facts.push((
             "doubt",
@@ -299,7 +299,7 @@ fn show_text(view: &SnapshotView) -> String {
     pairs(&facts)
 }
 
-fn differed(view: &SnapshotView) -> Option<String> {
+fn repair_remark(view: &SnapshotView) -> Option<String> {
     let until = restore_point::position(view.differed_until?);
     Some(format!("the backup differed from the source until {until}"))
 }
@@ -321,7 +321,7 @@ fn state_name(view: &SnapshotView) -> &'static str {
     }
 }
 
-fn of(view: &SnapshotView) -> String {
+fn source_text(view: &SnapshotView) -> String {
     if !view.members.is_empty() {
         let members: Vec<String> = view.members.iter().map(ToString::to_string).collect();
         format!("{} at one cluster time", members.join(", "))
@@ -358,7 +358,7 @@ pub fn retention_reason(view: &SnapshotView) -> String {
 }
 
 /// The name by which a snapshot is restored: that of the cluster, or of the one member that it has.
-fn restored_as(view: &SnapshotView) -> String {
+fn name_for_restore(view: &SnapshotView) -> String {
     if view.is_of_member {
         view.replica_set.to_string()
     } else {
@@ -379,7 +379,7 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             expires(view),
         ];
         if is_cluster {
-            cells.push(restored_as(view));
+            cells.push(name_for_restore(view));
         }
         cells
     };
@@ -404,7 +404,7 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             view.missing
                 .as_ref()
                 .map(|missing| format!("lacks {missing}, which were not copied yet")),
-            differed(view),
+            repair_remark(view),
             view.waits_for.as_ref().map(|what| format!("waits for: {what}")),
         ];
         for remark in remarks.into_iter().flatten() {

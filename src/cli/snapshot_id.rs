@@ -19,7 +19,7 @@ pub async fn full_id(client: &Client, name: &DeploymentName, wanted: SnapshotId)
 pub async fn of_point_in_time(client: &Client, name: &DeploymentName, at: At) -> Outcome<At> {
     let At::Snapshot(wanted) = at else { return Ok(at) };
     let snapshots: Vec<SnapshotView> = client.get(&format!("/api/v1/deployments/{name}/snapshots")).await?;
-    restorable(&snapshots, wanted).map(At::Snapshot)
+    find_restorable(&snapshots, wanted).map(At::Snapshot)
 }
 
 /// The snapshot with this id or last part. A shorter end does not suffice, since deletions use this: a mistyped letter must
@@ -31,7 +31,8 @@ pub fn by_last_part(snapshots: &[SnapshotView], wanted: SnapshotId) -> Outcome<S
     })
 }
 
-fn restorable(snapshots: &[SnapshotView], wanted: SnapshotId) -> Outcome<SnapshotId> {
+/// The complete snapshot whose id ends in `wanted`. `latest` stands for the newest undamaged one.
+fn find_restorable(snapshots: &[SnapshotView], wanted: SnapshotId) -> Outcome<SnapshotId> {
     let mut complete = snapshots.iter().filter(|snapshot| snapshot.complete);
     if wanted.as_str() == "latest" && !snapshots.iter().any(|snapshot| snapshot.id == wanted) {
         let latest = complete.rfind(|snapshot| snapshot.damaged.is_none());
@@ -89,7 +90,8 @@ mod tests {
             view("20261218T162332Z-0b3e", 9),
             view("20261218T172332Z-aaaa", 0),
         ];
-        let found = |wanted: &str| restorable(&snapshots, SnapshotId::new(wanted).unwrap()).map(|id| id.to_string());
+        let found =
+            |wanted: &str| find_restorable(&snapshots, SnapshotId::new(wanted).unwrap()).map(|id| id.to_string());
         assert_eq!(found("db3e").unwrap(), "20261218T152332Z-db3e");
         assert_eq!(found("latest").unwrap(), "20261218T162332Z-0b3e");
         assert_eq!(found("aaaa").unwrap(), "aaaa", "it is not complete");

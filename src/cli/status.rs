@@ -63,17 +63,17 @@ fn keep_only(status: &mut StatusView, name: &DeploymentName) {
         copy.replica_sets.retain(|set| set.name.deployment() == name);
     }
 
-    let is_of_another = |alert: &AlertView| {
+    let concerns_another = |alert: &AlertView| {
         alert.kind.scope() == Scope::Deployment && deployment_of_subject(&alert.subject) != name.as_str()
     };
-    for alert in status.open_alerts.iter().filter(|alert| is_of_another(alert)) {
+    for alert in status.open_alerts.iter().filter(|alert| concerns_another(alert)) {
         status.alerts.retain(|text| *text != alert.text);
     }
-    status.open_alerts.retain(|alert| !is_of_another(alert));
+    status.open_alerts.retain(|alert| !concerns_another(alert));
 }
 
-fn expect_no_alerts(status: &StatusView, passes_acknowledged: bool) -> Outcome {
-    let counts = |alert: &&AlertView| !(passes_acknowledged && alert.acknowledged.is_some());
+fn expect_no_alerts(status: &StatusView, ignores_acknowledged: bool) -> Outcome {
+    let counts = |alert: &&AlertView| !(ignores_acknowledged && alert.acknowledged.is_some());
     match status.open_alerts.iter().filter(counts).count() + unalerted_problems(status).count() {
         0 => Ok(()),
         1 => Err(CommandError::new(Exit::Alert, "1 open alert")),
@@ -138,7 +138,7 @@ fn text(status: &StatusView) -> String {
             .acknowledged
             .as_ref()
             .map_or_else(String::new, |comment| format!(" ({comment})"));
-        let what = super::alerts::what(alert);
+        let what = super::alerts::alert_text(alert);
         out.push_str(&format!("\nalert {} since {}: {what}{seen}", alert.id, alert.begun));
     }
     out
@@ -169,6 +169,7 @@ const HEADER: [&str; 6] = [
     "restorable to",
     "last snapshot",
 ];
+/// The columns that a narrow terminal hides, in this order.
 const MINOR: [&str; 2] = ["last snapshot", "restorable from"];
 
 /// Replica sets as a table, with their problems below; without any, `none`.
@@ -201,8 +202,8 @@ fn details(sets: &[ReplicaSetStatus]) -> String {
     [roles(sets), versions(sets), storage(sets), comparisons(sets)].concat()
 }
 
-/// With more deployments than this, only `deployment show` says how much space each one takes.
-const STORAGE_SHOWN: usize = 20;
+/// The most lines about storage, about each copy, and about comparisons.
+const DETAIL_LINES_MAX: usize = 20;
 
 /// How much space each deployment takes in the store, and how fast that grows.
 fn storage(sets: &[ReplicaSetStatus]) -> String {
@@ -213,18 +214,18 @@ fn storage(sets: &[ReplicaSetStatus]) -> String {
         *new = new.zip(storage.new_bytes_per_day).map(|(sum, new)| sum + new);
     }
 
-    let shown = sums.iter().take(STORAGE_SHOWN).map(|(name, (stored, new))| {
+    let shown = sums.iter().take(DETAIL_LINES_MAX).map(|(name, (stored, new))| {
         let new = new.map_or_else(String::new, |new| format!(", {} of new data a day", bytes(new)));
         format!("\nstorage: {name}: {}{new}", bytes(*stored))
     });
     shown.collect()
 }
 
-/// How far a copy reaches, for the replica sets where that is least.
+/// Up to which point in time a copy can be restored, for the replica sets that are furthest behind.
 fn copy_text(copy: &CopyView) -> String {
     let mut sets: Vec<_> = copy.replica_sets.iter().collect();
     sets.sort_by_key(|set| set.restorable_to.map(|to| to.t));
-    let lines = sets.into_iter().take(STORAGE_SHOWN).map(|set| {
+    let lines = sets.into_iter().take(DETAIL_LINES_MAX).map(|set| {
         let reach = set.restorable_to.map_or_else(
             || "nothing can be restored yet".to_owned(),
             |to| {
@@ -263,7 +264,7 @@ fn comparisons(sets: &[ReplicaSetStatus]) -> String {
     let ages = sets
         .iter()
         .filter_map(|set| Some((set.integrity.compared_age_seconds?, &set.name)));
-    let shown = ages.collect::<BTreeSet<_>>().into_iter().rev().take(STORAGE_SHOWN);
+    let shown = ages.collect::<BTreeSet<_>>().into_iter().rev().take(DETAIL_LINES_MAX);
     shown
         .map(|(age, name)| {
             format!(

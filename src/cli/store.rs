@@ -118,8 +118,8 @@ impl MoveStore {
         crate::owner::require_of_stores(&from)?;
         crate::owner::require_of_stores(&to)?;
 
-        let moving = Move::inspect(host, from, to).await.map_err(failure_of)?;
-        let plan = moving.plan().await.map_err(failure_of)?;
+        let moving = Move::inspect(host, from, to).await.map_err(move_error)?;
+        let plan = moving.plan().await.map_err(move_error)?;
         let mut report = MoveReport {
             done: false,
             cluster: moving.cluster.clone(),
@@ -136,7 +136,7 @@ impl MoveStore {
             return global.output.print(&report, text);
         }
 
-        report.bytes = moving.copy_beside().await.map_err(failure_of)?;
+        report.bytes = moving.copy_beside().await.map_err(move_error)?;
         let about = format!(
             "{} MB are copied. For the rest, the daemons of cluster {} stop now; start them again with the new store.",
             report.bytes / 1_000_000,
@@ -144,7 +144,7 @@ impl MoveStore {
         );
         confirm::typed(&about, &moving.cluster, self.yes)?;
 
-        report.bytes += moving.finish().await.map_err(failure_of)?;
+        report.bytes += moving.finish().await.map_err(move_error)?;
         report.left_behind = moving.left_behind().await;
         report.done = true;
         global.output.print(&report, text)?;
@@ -155,7 +155,8 @@ impl MoveStore {
     }
 
     fn destination(&self, from: &StoreUris) -> StoreUris {
-        let stays = |separate_store: &Option<StoreUri>| {
+        // `--to` moves everything. Without it, a separate store that has no option of its own stays where it is.
+        let unless_all_move = |separate_store: &Option<StoreUri>| {
             if self.to.is_some() {
                 None
             } else {
@@ -164,8 +165,8 @@ impl MoveStore {
         };
         StoreUris {
             blocks: self.to.clone().unwrap_or_else(|| from.blocks.clone()),
-            oplog: self.to_oplog.clone().or_else(|| stays(&from.oplog)),
-            sync: self.to_sync.clone().or_else(|| stays(&from.sync)),
+            oplog: self.to_oplog.clone().or_else(|| unless_all_move(&from.oplog)),
+            sync: self.to_sync.clone().or_else(|| unless_all_move(&from.sync)),
         }
     }
 }
@@ -208,7 +209,7 @@ fn next_steps(report: &MoveReport) -> String {
     lines.join("\n")
 }
 
-fn failure_of(error: MoveError) -> CommandError {
+fn move_error(error: MoveError) -> CommandError {
     match error {
         MoveError::Store(error) => store_error(error),
         MoveError::Rejected(kind, message, help) => CommandError {

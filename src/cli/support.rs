@@ -127,7 +127,7 @@ impl Bundle {
             // The error may quote a secret from the file.
             let content = match daemon::settings([], Some(file)) {
                 Ok(settings) => {
-                    json!({ "settings": diagnosis::without_secrets(&settings), "doctor": doctor::of_settings(file).await? })
+                    json!({ "settings": diagnosis::without_secrets(&settings), "doctor": doctor::diagnose_settings(file).await? })
                 }
                 Err(_) => json!({ "error": "the settings cannot be used; `headwater doctor --config FILE` says why" }),
             };

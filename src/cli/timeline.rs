@@ -25,7 +25,7 @@ pub struct Timeline {
 
 /// The timeline of one of several deployments.
 #[derive(Serialize)]
-struct Named {
+struct DeploymentTimeline {
     deployment: DeploymentName,
     #[serde(flatten)]
     timeline: TimelineView,
@@ -40,14 +40,14 @@ impl Timeline {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if let Some(name) = &self.name {
-            return format.print(&of(client, name).await?, text);
+            return format.print(&fetch(client, name).await?, text);
         }
 
         let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
         let mut all = Vec::new();
         for DeploymentView { name, .. } in views {
-            all.push(Named {
-                timeline: of(client, &name).await?,
+            all.push(DeploymentTimeline {
+                timeline: fetch(client, &name).await?,
                 deployment: name,
             });
         }
@@ -56,11 +56,11 @@ impl Timeline {
 }
 
 /// Fetches the timeline of a deployment.
-pub async fn of(client: &Client, name: &DeploymentName) -> Outcome<TimelineView> {
+pub async fn fetch(client: &Client, name: &DeploymentName) -> Outcome<TimelineView> {
     client.get(&format!("/api/v1/deployments/{name}/timeline")).await
 }
 
-fn all_text(all: &[Named]) -> String {
+fn all_text(all: &[DeploymentTimeline]) -> String {
     match all {
         [] => "No deployment is protected yet.\nnext: headwater deployment add NAME --uri URI".to_owned(),
         [only] => text(&only.timeline),

@@ -57,7 +57,7 @@ impl Trash {
                 let entry = client
                     .post(&format!("{PATH}/{id}/restore"), &TrashRestore { name })
                     .await?;
-                format.print(&entry, restored)
+                format.print(&entry, restored_text)
             }
             Trash::Purge { id, cluster_key, yes } => {
                 let key = ClusterKey::new(&keys::read(&cluster_key)?);
@@ -103,7 +103,7 @@ pub async fn deletion_notice(client: &Client) -> Outcome<String> {
     })
 }
 
-fn restored(entry: &TrashEntryView) -> String {
+fn restored_text(entry: &TrashEntryView) -> String {
     let name = &entry.deployment;
     match entry.kind.as_str() {
         "deployment" => format!(

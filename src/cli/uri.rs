@@ -57,9 +57,9 @@ impl Source {
         };
 
         // A file named on the command line counts more than a variable that was set for all commands.
-        let is_of_environment = typed::variable(NAMES.variable) == self.uri;
+        let is_from_environment = typed::variable(NAMES.variable) == self.uri;
         let uri = match (&self.uri, &self.uri_file) {
-            (Some(_), Some(_)) if !is_of_environment => {
+            (Some(_), Some(_)) if !is_from_environment => {
                 return Err(CommandError::new(
                     Exit::Usage,
                     "--uri and --uri-file cannot be used together",
@@ -111,7 +111,7 @@ impl Names {
             return Ok(uri);
         };
         if !std::io::stdin().is_terminal() {
-            return Err(self.no_password(&user));
+            return Err(self.missing_password_error(&user));
         }
 
         // The prompt names the hosts: the servers of a sharded cluster may have users of the same name.
@@ -129,7 +129,7 @@ impl Names {
         }
     }
 
-    fn no_password(&self, user: &str) -> CommandError {
+    fn missing_password_error(&self, user: &str) -> CommandError {
         let message = format!(
             "the connection string has the user {user} and no password, and there is no terminal to ask for it"
         );
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_error_about_a_missing_password_shows_three_ways_to_give_it() {
-        let help = TARGET.no_password("ann").help.unwrap();
+        let help = TARGET.missing_password_error("ann").help.unwrap();
         for way in ["HEADWATER_TARGET_URI", "--to-uri-file FILE", "--to-uri-file -"] {
             assert!(help.contains(way), "{help}");
         }

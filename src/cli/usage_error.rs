@@ -11,7 +11,7 @@ use crate::cli::{examples, guesses, typed};
 const EXAMPLES_SHOWN: usize = 3;
 
 /// Improves an error that `program` has given for these arguments.
-pub fn explained(error: Error, program: Command, arguments: &[OsString]) -> Error {
+pub fn improve(error: Error, program: Command, arguments: &[OsString]) -> Error {
     let path = typed_subcommands(&program, arguments);
     let command = path.last().copied().unwrap_or(&program);
 

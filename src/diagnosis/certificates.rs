@@ -59,7 +59,8 @@ fn validities(file: &Path) -> impl Iterator<Item = (i64, i64)> {
     certificates.filter_map(|block| validity(block.contents()))
 }
 
-/// The first and the last second of a certificate. Of its signed fields, only the validity is two times (RFC 5280, 4.1).
+/// The first and the last second in which a certificate is valid. They are found as the only signed field that is a pair of
+/// times (RFC 5280, 4.1).
 fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
     let fields = |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok();
     let times = |der: &[u8]| {

@@ -11,7 +11,7 @@ use crate::{keys, master_keys};
 
 /// Fetches the master keys again. A daemon keeps opened data keys in memory, so it would miss a lost master key only after
 /// its next start.
-pub async fn of_master_keys(
+pub async fn diagnose_master_keys(
     subject: &str,
     settings: &Settings,
     data_keys: &[(DeploymentName, WrappedKey)],
@@ -40,7 +40,7 @@ pub async fn of_master_keys(
 }
 
 /// Tests the files with keys.
-pub fn of_files(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
+pub fn diagnose_files(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
     let diagnosis = |text: String| Diagnosis::new("keys", subject, text);
     let dir = &settings.dir;
     let cluster = settings.cluster_key.clone().unwrap_or_else(|| keys::cluster_file(dir));

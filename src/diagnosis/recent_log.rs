@@ -11,7 +11,8 @@ use tracing_subscriber::fmt::MakeWriter;
 
 static RECENT: Mutex<Recent> = Mutex::new(Recent::EMPTY);
 
-/// Numbered lines, by the statement that logged them. A caller that provokes one message again and again displaces no other.
+/// Numbered lines, by the statement that logged them. When it is full, the statement with the most lines loses its oldest, so a
+/// flood of one message displaces no other.
 struct Recent {
     logged: usize,
     lines: BTreeMap<&'static str, VecDeque<(usize, String)>>,

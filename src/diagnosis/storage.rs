@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use crate::{node, output};
 
 /// Tests a store or second copy of a running daemon. Any daemon may become the one that writes a copy.
-pub async fn of_open_store(subject: &str, store: &ProbedStore, host: &Host) -> Diagnosis {
+pub async fn diagnose_open_store(subject: &str, store: &ProbedStore, host: &Host) -> Diagnosis {
     let mut diagnosis = diagnose_store(subject, &store.uri, store.probe(Depth::Full, host)).await;
     if let Some(name) = store.copy_name() {
         diagnosis.text = format!("copy {name} in {}", diagnosis.text);
@@ -27,9 +27,9 @@ pub async fn of_open_store(subject: &str, store: &ProbedStore, host: &Host) -> D
 }
 
 /// Tests a store without a daemon. A directory is not opened as a store, which would leave directories of this user in it.
-pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diagnosis {
+pub async fn diagnose_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diagnosis {
     if let StoreUri::File(directory) = uri {
-        return of_directory(subject, directory, host);
+        return diagnose_directory(subject, directory, host);
     }
     let test = async {
         let opened = open::open(&StoreUris::one(uri.clone()), Access::Probe, host).await?;
@@ -39,7 +39,7 @@ pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diag
 }
 
 /// Tests whether this user can write to a directory, or create it.
-pub fn of_directory(subject: &str, directory: &Path, host: &Host) -> Diagnosis {
+pub fn diagnose_directory(subject: &str, directory: &Path, host: &Host) -> Diagnosis {
     let existing = directory
         .ancestors()
         .find(|path| path.exists())
@@ -100,7 +100,7 @@ async fn diagnose_store(
 }
 
 /// Tests the free space of the node's directory, and of stores that are directories.
-pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
+pub fn diagnose_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
     let measured = node::directories(settings)
         .0
         .map(|measure| measure())

@@ -9,12 +9,12 @@ const GAP: &str = "  ";
 /// Formats lines in as many columns as the first one has.
 pub fn aligned(lines: &[Vec<String>]) -> String {
     let widths = widths(lines);
-    Vec::from_iter(lines.iter().map(|line| padded(line, &widths))).join("\n")
+    Vec::from_iter(lines.iter().map(|line| pad_cells(line, &widths))).join("\n")
 }
 
 /// Formats a header and its rows for a terminal of `width`. While they are too wide, the `minor` columns are hidden, in that order.
 /// The columns that still do not fit go below their row, with their names.
-pub fn fitted(mut lines: Vec<Vec<String>>, minor: &[&str], width: Option<usize>) -> String {
+pub fn fit_to_width(mut lines: Vec<Vec<String>>, minor: &[&str], width: Option<usize>) -> String {
     let width = match width {
         Some(width) if !lines.is_empty() => width,
         _ => return aligned(&lines),
@@ -23,15 +23,15 @@ pub fn fitted(mut lines: Vec<Vec<String>>, minor: &[&str], width: Option<usize>)
     let hidden = hide_minor(&mut lines, minor, width);
     let widths = fitting_widths(&lines, width);
 
-    let mut shown = vec![padded(&lines[0], &widths)];
+    let mut shown = vec![pad_cells(&lines[0], &widths)];
     for row in &lines[1..] {
-        shown.push(padded(row, &widths));
+        shown.push(pad_cells(row, &widths));
 
         let rest = lines[0].iter().zip(row).skip(widths.len());
         let named = rest
             .filter(|(_, cell)| !cell.is_empty())
             .map(|(name, cell)| format!("{GAP}{name}: {cell}"));
-        shown.extend(packed(named, width));
+        shown.extend(pack_into_lines(named, width));
     }
     if !hidden.is_empty() {
         shown.push(format!("(add `| cat` to see {})", hidden.join(", ")));
@@ -79,7 +79,7 @@ fn fitting_widths(lines: &[Vec<String>], width: usize) -> Vec<usize> {
     widths
 }
 
-fn padded(line: &[String], widths: &[usize]) -> String {
+fn pad_cells(line: &[String], widths: &[usize]) -> String {
     let cells = line
         .iter()
         .zip(widths)
@@ -88,7 +88,7 @@ fn padded(line: &[String], widths: &[usize]) -> String {
 }
 
 /// Puts as many texts on each line as fit.
-fn packed(texts: impl Iterator<Item = String>, width: usize) -> Vec<String> {
+fn pack_into_lines(texts: impl Iterator<Item = String>, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for text in texts {
         match lines.last_mut() {
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_table_fits_every_width_and_loses_only_minor_columns() {
         for width in 40..130 {
-            let shown = fitted(changes(), &["time before"], Some(width));
+            let shown = fit_to_width(changes(), &["time before"], Some(width));
             assert!(shown.lines().all(|line| line.width() <= width), "{width}:\n{shown}");
 
             for cell in changes().concat() {
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_pipe_and_a_wide_terminal_get_every_column() {
         for width in [None, Some(130)] {
-            assert_eq!(fitted(changes(), &["time before"], width), aligned(&changes()));
+            assert_eq!(fit_to_width(changes(), &["time before"], width), aligned(&changes()));
         }
     }
 }

@@ -12,14 +12,14 @@ pub fn in_zone(text: &str, zone: &TimeZone) -> String {
     for line in text.split_inclusive('\n') {
         let (prose, data) = line.split_at(line.find(['{', '"']).unwrap_or(line.len()));
         for word in prose.split_inclusive([' ', '(']) {
-            shown += converted(word, zone).as_deref().unwrap_or(word);
+            shown += convert_word(word, zone).as_deref().unwrap_or(word);
         }
         shown += data;
     }
     shown
 }
 
-fn converted(word: &str, zone: &TimeZone) -> Option<String> {
+fn convert_word(word: &str, zone: &TimeZone) -> Option<String> {
     let (written, rest) = word.split_at(word.find('Z')? + 1);
     // The id of a snapshot begins with a time without colons, and a file's name may go on after one.
     if !written.contains(':') || rest.contains(char::is_alphabetic) {

@@ -156,7 +156,7 @@ pub fn parse(text: &str, fetch: Fetch<'_>) -> Result<Vec<Wanted>, String> {
     Ok(wanted.into_values().collect())
 }
 
-/// The value of `key`, which is in the file itself, or in what `keyFile` or `keyEnv` names.
+/// The value of `key`, which is in the file itself, or in a file or variable: for `uri`, that of `uriFile` or `uriEnv`.
 fn one_of(
     key: &str,
     inline: Option<String>,

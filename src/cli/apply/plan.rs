@@ -85,9 +85,9 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
     let existing = current.map(|current| &current.deployment);
     let is_new = existing.is_none();
     let redacted_uri = redact::uri(&wanted.uri);
-    let is_moved = existing.is_some_and(|existing| existing.uri != redacted_uri || new_source);
+    let changes_source = existing.is_some_and(|existing| existing.uri != redacted_uri || new_source);
 
-    let mut requests = vec![if is_moved {
+    let mut requests = vec![if changes_source {
         Request::Source(ChangeSource {
             uri: wanted.uri.clone(),
             new_source,
@@ -145,7 +145,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
         name: wanted.name.clone(),
         action: match existing {
             None => Action::Add,
-            Some(_) if is_moved || !changes.is_empty() => Action::Update,
+            Some(_) if changes_source || !changes.is_empty() => Action::Update,
             Some(_) => Action::Unchanged,
         },
         changes,

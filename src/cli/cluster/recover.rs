@@ -110,7 +110,7 @@ impl Recover {
         let format = global.output;
         if self.dry_run {
             print_report(format, &plan.report, None)?;
-            return completeness(&plan.report);
+            return require_no_losses(&plan.report);
         }
 
         if !self.yes {
@@ -132,15 +132,15 @@ impl Recover {
         }
 
         let begun = recovery.begin(&settings, &plan).await?;
-        keys::of_node(&settings.dir)?;
-        let cluster_key = keys::of_cluster(&settings.dir, settings.cluster_key.as_deref(), true)?;
-        keys::keep_of_cluster(&settings.dir, &cluster_key)?;
+        keys::read_or_create_node_keys(&settings.dir)?;
+        let cluster_key = keys::load_cluster_key(&settings.dir, settings.cluster_key.as_deref(), true)?;
+        keys::store_cluster_key(&settings.dir, &cluster_key)?;
 
         print_report(format, &plan.report, Some((&begun.cluster, settings.dir.as_path())))?;
         if format == Format::Table {
             errln!("{}", next_steps(&self.daemon_command(), &settings, &plan.report));
         }
-        completeness(&plan.report)
+        require_no_losses(&plan.report)
     }
 
     /// The command that starts a daemon with the settings of this recovery.
@@ -160,6 +160,7 @@ impl Recover {
     }
 }
 
+/// `done` has the id and the directory of the new cluster, unless this is a dry run.
 fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>) -> Outcome {
     let output = Output {
         done: done.is_some(),
@@ -176,7 +177,7 @@ fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>)
 }
 
 /// The exit code: success only if nothing is lost.
-fn completeness(report: &Report) -> Outcome {
+fn require_no_losses(report: &Report) -> Outcome {
     match report.losses.len() {
         0 => Ok(()),
         count => Err(CommandError::new(
@@ -266,7 +267,7 @@ fn set_row(set: &SetReport) -> Vec<String> {
 
 fn next_steps(daemon: &str, settings: &Settings, report: &Report) -> String {
     let dir = &settings.dir;
-    let address = node::advertised(settings);
+    let address = node::advertised_address(settings);
     let path = |path: &Path| quoted(&path.display().to_string());
     let service = match settings.tls.as_ref().map(|tls| &tls.ca) {
         Some(Some(ca_file)) => format!("https://{address} --ca-file {}", path(ca_file)),

@@ -59,7 +59,7 @@ impl Export {
         }
 
         let flags = daemon::store_flags(self.store, self.master_key_file);
-        let (settings, kit) = daemon::resolved(flags, self.config.as_deref(), |sources| {
+        let (settings, kit) = daemon::resolve_from_sources(flags, self.config.as_deref(), |sources| {
             Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
         })?;
 
@@ -70,7 +70,7 @@ impl Export {
             files.push((name, String::from_utf8_lossy(&content).into_owned()));
         }
 
-        let deployments = recoverable(&settings).await?;
+        let deployments = recoverable_deployments(&settings).await?;
         files.insert(0, ("README.txt".to_owned(), kit.instructions(&deployments)));
         if !self.dry_run {
             write(directory, &files)?;
@@ -87,7 +87,7 @@ impl Export {
 }
 
 /// The deployments that a recovery with these settings finds. Fails if a key is missing.
-async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
+async fn recoverable_deployments(settings: &Settings) -> Outcome<Vec<String>> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
     let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
 

@@ -50,7 +50,7 @@ impl Facts {
     }
 
     /// Prints the remarks that the plan did not have.
-    pub fn report_beyond(&self, plan: &Facts, format: Format) {
+    pub fn report_new_remarks(&self, plan: &Facts, format: Format) {
         let remarks = self.remarks.iter().filter(|remark| !plan.remarks.contains(remark));
         Facts {
             remarks: remarks.cloned().collect(),
@@ -86,7 +86,7 @@ impl Answer {
         })
     }
 
-    /// The next result; `None` once, when the answer is complete.
+    /// The next result, or `None` when the answer is complete. It must not be called again after that.
     pub async fn next(&mut self) -> Outcome<Option<PastLine>> {
         let result = loop {
             match self.line().await? {

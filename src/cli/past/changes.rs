@@ -1,4 +1,7 @@
 //! `headwater changes`: finds a mistake in the stored oplog.
+//!
+//! The daemon answers with *bursts*, groups of similar changes that are the rows of the table, and with *incidents*, the bursts
+//! that look like one accident. A *run* is one execution of `undo` or `rewind`, whose own writes show as bursts too.
 
 use std::cmp::Reverse;
 
@@ -14,7 +17,7 @@ use serde_json::json;
 
 use super::answer::{Answer, Facts};
 use super::incidents::{is_lesser, label, paragraphs, undo_command};
-use super::selection::Selecting;
+use super::selection::SelectionOptions;
 use super::{Limits, printable};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
@@ -38,7 +41,7 @@ pub struct Changes {
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     #[command(flatten)]
-    selection: Selecting,
+    selection: SelectionOptions,
     /// List every burst of ordinary changes, as a narrowed search does
     #[arg(long)]
     all: bool,
@@ -58,12 +61,12 @@ impl Changes {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
-        let selection = self.selection.resolved(client, &source).await?;
-        let is_short = !self.all && !selection.is_narrowed();
+        let selection = self.selection.into_selection(client, &source).await?;
+        let is_summary = !self.all && !selection.is_narrowed();
 
         let mut request = ChangesRequest::of(selection.clone(), self.limit, self.limits.options(&source));
         request.find_incidents = client.has(Feature::Incidents).await?;
-        request.fold = is_short && format == Format::Table && client.has(Feature::Rows).await?;
+        request.fold = is_summary && format == Format::Table && client.has(Feature::Rows).await?;
         if request.fold {
             // The table says by itself how many rows it hides.
             request.limit = None;
@@ -91,8 +94,8 @@ impl Changes {
         result["incidents"] = json!(incidents);
         format.print(&result, |_| {
             let mut rows = Vec::from_iter(&bursts);
-            if is_short && request.find_incidents {
-                rows = most_telling(&bursts, &incidents);
+            if is_summary && request.find_incidents {
+                rows = summary_rows(&bursts, &incidents);
                 rows.truncate(self.limit as usize);
             }
 
@@ -104,10 +107,10 @@ impl Changes {
             let mut parts = vec![table];
             parts.extend(paragraphs(&source, &incidents));
             if selection.is_narrowed() {
-                let is_whole = (bursts.len() as u64) < self.limit;
-                let found = found_selection(&selection, &answer.facts, &bursts, is_whole);
+                let has_all_rows = (bursts.len() as u64) < self.limit;
+                let found = found_selection(&selection, &answer.facts, &bursts, has_all_rows);
                 if let Some(found) = found
-                    && !is_offered(&bursts, &incidents)
+                    && !is_one_incident(&bursts, &incidents)
                 {
                     let command = undo_command(&source, &found);
                     parts.push(format!("To take back all that this search has found:\n  {command}"));
@@ -128,7 +131,7 @@ fn incident_of(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
 }
 
 /// The index of the incident whose undo would leave this row as it is.
-fn left_by(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
+fn incident_leaving(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
     let leaves = |incident: &Incident| incident.left.iter().any(|left| Some(&left.row) == burst.row.as_ref());
     incidents
         .iter()
@@ -140,7 +143,7 @@ fn note(burst: &Burst, incidents: &[Incident]) -> String {
         format!("written by {run}")
     } else if let Some(number) = incident_of(burst, incidents) {
         label(number, &incidents[number])
-    } else if let Some(number) = left_by(burst, incidents) {
+    } else if let Some(number) = incident_leaving(burst, incidents) {
         format!("left by incident {}", number + 1)
     } else {
         json!(burst.routine).as_str().unwrap_or("-").to_owned()
@@ -148,9 +151,9 @@ fn note(burst: &Burst, incidents: &[Incident]) -> String {
 }
 
 /// The largest rows of each incident, and then of the other changes.
-fn most_telling<'a>(bursts: &'a [Burst], incidents: &[Incident]) -> Vec<&'a Burst> {
+fn summary_rows<'a>(bursts: &'a [Burst], incidents: &[Incident]) -> Vec<&'a Burst> {
     let section = |burst: &Burst| {
-        let incident = incident_of(burst, incidents).or_else(|| left_by(burst, incidents));
+        let incident = incident_of(burst, incidents).or_else(|| incident_leaving(burst, incidents));
         incident.unwrap_or(incidents.len())
     };
 
@@ -170,15 +173,15 @@ fn most_telling<'a>(bursts: &'a [Burst], incidents: &[Incident]) -> Vec<&'a Burs
 }
 
 /// Whether the rows are those of one incident, whose paragraph says what to do.
-fn is_offered(bursts: &[Burst], incidents: &[Incident]) -> bool {
+fn is_one_incident(bursts: &[Burst], incidents: &[Incident]) -> bool {
     let mut of_clients = bursts.iter().filter(|burst| burst.run.is_none());
     incidents.len() == 1 && of_clients.all(|burst| incident_of(burst, incidents).is_some())
 }
 
-/// Selects what a search has found: by its rows if those are few and `is_whole`, and else by its own options.
-fn found_selection(search: &Selection, facts: &Facts, bursts: &[Burst], is_whole: bool) -> Option<Selection> {
-    let is_of_runs = !search.written_by.is_empty();
-    let can_be_undone = |burst: &&Burst| burst.run.is_some() == is_of_runs && burst.operation != Operation::Create;
+/// Selects what a search has found: by its rows if those are few and `has_all_rows`, and else by its own options.
+fn found_selection(search: &Selection, facts: &Facts, bursts: &[Burst], has_all_rows: bool) -> Option<Selection> {
+    let selects_runs = !search.written_by.is_empty();
+    let can_be_undone = |burst: &&Burst| burst.run.is_some() == selects_runs && burst.operation != Operation::Create;
     let ids: Option<Vec<String>> = bursts
         .iter()
         .filter(can_be_undone)
@@ -187,7 +190,7 @@ fn found_selection(search: &Selection, facts: &Facts, bursts: &[Burst], is_whole
 
     match ids {
         Some(rows) if rows.is_empty() => None,
-        Some(rows) if is_whole && !is_of_runs && rows.len() <= ROWS_SHOWN => Some(Selection {
+        Some(rows) if has_all_rows && !selects_runs && rows.len() <= ROWS_SHOWN => Some(Selection {
             rows,
             ..search.filters()
         }),

@@ -17,7 +17,7 @@ use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id, typed, uri};
 use crate::output::{Format, print, table};
 
-/// Not the variable of restores and rewinds: their target would be taken for the source.
+/// `diff` has its own variable. With `HEADWATER_TARGET_URI`, it could take the target of a restore for the live database.
 const URI: uri::Names = uri::Names {
     file_flag: "--to-uri-file",
     variable: "HEADWATER_LIVE_URI",

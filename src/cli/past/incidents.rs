@@ -91,7 +91,7 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
         }
         (Some(selection), _) => {
             if number == 0 {
-                lines.extend(ways_to_read(source, incident));
+                lines.extend(inspection_commands(source, incident));
             }
             lines.push(("  undo", undo_command(source, selection)));
         }
@@ -125,7 +125,7 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
 }
 
 /// The commands that show the collections of an incident as they were before it.
-fn ways_to_read(source: &Named, incident: &Incident) -> Vec<(&'static str, String)> {
+fn inspection_commands(source: &Named, incident: &Incident) -> Vec<(&'static str, String)> {
     let name = &source.deployment;
     let before = Ts::from(incident.before);
     let last = Ts::from(incident.last);

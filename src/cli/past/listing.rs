@@ -28,7 +28,9 @@ impl Listing {
 
     /// Prints a result that is in the format already.
     pub fn add(&mut self, item: &str) -> Outcome {
-        match (self.list, std::mem::take(&mut self.is_empty)) {
+        let is_first = self.is_empty;
+        self.is_empty = false;
+        match (self.list, is_first) {
             (Some(list), true) => self.write(&format!("{{\"{list}\":[\n{item}")),
             (Some(_), false) => self.write(&format!(",\n{item}")),
             (None, _) => self.write(&format!("{item}\n")),

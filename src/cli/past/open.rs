@@ -103,7 +103,7 @@ impl Open {
             .transpose()?;
         let (account, password) = account.unzip();
         if let Some(program) = &self.mongod {
-            return self.by_mongod(program, password, client, format).await;
+            return self.run_with_mongod(program, password, client, format).await;
         }
 
         let tls = self

@@ -15,7 +15,7 @@ use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
-use crate::output::{Format, fitted, print, terminal};
+use crate::output::{Format, fit_to_width, print, terminal};
 
 /// Documents in a table without `--limit`: about a screen.
 const TABLE_ROWS: u64 = 50;
@@ -144,7 +144,7 @@ impl Query {
     }
 }
 
-/// Prints documents; those for columns are collected into pages first.
+/// Prints documents. For a table or CSV they are collected into pages first, to find the columns.
 struct Pages {
     format: Format,
     listing: Listing,
@@ -195,7 +195,7 @@ impl Pages {
                 let rows: Vec<Vec<String>> = rows
                     .map(|row| row.iter().map(|cell| shortened(cell)).collect())
                     .collect();
-                self.listing.add(&fitted(rows, &[], terminal::width()))
+                self.listing.add(&fit_to_width(rows, &[], terminal::width()))
             }
         }
     }

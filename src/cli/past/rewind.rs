@@ -13,8 +13,8 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::answer::{Answer, Facts};
-use super::writing::{Writing, is_rehearsal, undo_command};
-use super::{Limits, printable, quoted, resolved};
+use super::writing::{WriteOptions, is_rehearsal, undo_command};
+use super::{Limits, printable, quoted, resolve_snapshot_id};
 use crate::cli::deployment_name::{self, Named};
 use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
@@ -48,7 +48,7 @@ pub struct Rewind {
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     keep_newer: Option<At>,
     #[command(flatten)]
-    writing: Writing,
+    writing: WriteOptions,
     #[command(flatten)]
     limits: Limits,
 }
@@ -76,9 +76,9 @@ impl Rewind {
             member: None,
         };
         let mut request = self.request(client, &source).await?;
-        let plan = follow(client, &source, &request).await?;
+        let plan = send_and_watch(client, &source, &request).await?;
         plan.facts.report(format);
-        if self.writing.dry_run || writes(&plan.view) == 0 {
+        if self.writing.dry_run || planned_writes(&plan.view) == 0 {
             return format.print(&plan, |plan| plan_text(&plan.view));
         }
 
@@ -94,8 +94,8 @@ impl Rewind {
             .keep_newer
             .filter(|at| *at != At::Latest)
             .or(plan.facts.from.map(At::Position));
-        let done = follow(client, &source, &request).await?;
-        done.facts.report_beyond(&plan.facts, format);
+        let done = send_and_watch(client, &source, &request).await?;
+        done.facts.report_new_remarks(&plan.facts, format);
         format.print(&done, |done| self.done_text(&source.deployment, done))?;
 
         match done.view.refused {
@@ -120,14 +120,14 @@ impl Rewind {
             uri: self.writing.uri()?,
             allow_other_server: self.writing.allow_other_server,
             only: self.only.iter().map(operation).collect(),
-            keep_newer: resolved(client, source, self.keep_newer.clone()).await?,
+            keep_newer: resolve_snapshot_id(client, source, self.keep_newer.clone()).await?,
             dry_run: true,
             options: self.limits.options(source),
         })
     }
 
     fn done_text(&self, name: &DeploymentName, Report { view, facts }: &Report) -> String {
-        let mut lines = vec![("written", format!("{} of {}", view.written, writes(view)))];
+        let mut lines = vec![("written", format!("{} of {}", view.written, planned_writes(view)))];
         if view.skipped > 0 {
             lines.push(("skipped", format!("{} that changed during the rewind", view.skipped)));
         }
@@ -149,16 +149,16 @@ impl Rewind {
     }
 }
 
-async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Outcome<Report> {
+async fn send_and_watch(client: &Client, source: &Named, request: &RewindRequest) -> Outcome<Report> {
     let mut answer = Answer::ask(client, source, "rewind", request).await?;
     let mut view = RewindView::default();
     let spinner = ProgressBar::new_spinner();
-    while let Some(line) = answer.next().await.map_err(|error| interrupted(error, &view))? {
+    while let Some(line) = answer.next().await.map_err(|error| with_resume_advice(error, &view))? {
         let PastLine::Rewind(progress) = line else { continue };
         view = progress;
         match view.snapshot.as_ref().or(view.run.as_ref()) {
             _ if request.dry_run => {}
-            Some(_) => spinner.set_message(format!("{} of {} written", view.written, writes(&view))),
+            Some(_) => spinner.set_message(format!("{} of {} written", view.written, planned_writes(&view))),
             None => spinner.set_message("a snapshot is being taken"),
         }
     }
@@ -168,17 +168,17 @@ async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Out
     })
 }
 
-fn interrupted(error: CommandError, view: &RewindView) -> CommandError {
+fn with_resume_advice(error: CommandError, view: &RewindView) -> CommandError {
     let Some(snapshot) = &view.snapshot else { return error };
     error.help(format!(
         "at least {} of {} writes are done, and snapshot {snapshot} has the previous state; run the command again for \
          the rest",
         view.written,
-        writes(view)
+        planned_writes(view)
     ))
 }
 
-fn writes(view: &RewindView) -> u64 {
+fn planned_writes(view: &RewindView) -> u64 {
     view.insert + view.replace + view.delete
 }
 

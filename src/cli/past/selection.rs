@@ -10,13 +10,13 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use super::changes::operation_name;
-use super::{quoted, resolved};
+use super::{quoted, resolve_snapshot_id};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Selecting {
+pub(super) struct SelectionOptions {
     /// Only the changes of this incident, which `headwater changes` prints
     #[arg(long, value_name = "ID", conflicts_with = "written_by")]
     incident: Option<String>,
@@ -76,13 +76,13 @@ fn operations() -> impl TypedValueParser<Value = Operation> {
     PossibleValuesParser::new(names).try_map(|name| serde_json::from_value::<Operation>(name.into()))
 }
 
-impl Selecting {
-    pub async fn resolved(self, client: &Client, source: &Named) -> Outcome<Selection> {
+impl SelectionOptions {
+    pub async fn into_selection(self, client: &Client, source: &Named) -> Outcome<Selection> {
         Ok(Selection {
             namespaces: self.ns,
             operations: self.op,
-            since: resolved(client, source, self.since).await?,
-            until: resolved(client, source, self.until).await?,
+            since: resolve_snapshot_id(client, source, self.since).await?,
+            until: resolve_snapshot_id(client, source, self.until).await?,
             fields: self.fields,
             session: self.session,
             transaction: self.transaction,

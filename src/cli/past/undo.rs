@@ -21,8 +21,8 @@ use serde_json::json;
 
 use super::answer::{Answer, Facts};
 use super::next_command::{self, Arguments};
-use super::selection::Selecting;
-use super::writing::{Writing, is_rehearsal, undo_command};
+use super::selection::SelectionOptions;
+use super::writing::{WriteOptions, is_rehearsal, undo_command};
 use super::{Limits, printable};
 use crate::cli::advice::Subject;
 use crate::cli::complete;
@@ -30,7 +30,7 @@ use crate::cli::deployment_name::{self, Named};
 use crate::output::{self, Format, counted, pairs};
 use crate::{confirm, signals};
 
-/// How many conflicts of a group are printed, and how many groups have their own path. Both fill about a screen.
+/// How many conflicts of a group are printed. Beyond this many groups, further ones are not split by path. Both fill about a screen.
 const SHOWN: usize = 10;
 
 /// Take back selected changes at the source, and keep all others.
@@ -49,7 +49,7 @@ pub struct Undo {
     #[arg(value_name = "NAME", add = complete::deployments())]
     name: Option<DeploymentName>,
     #[command(flatten)]
-    selection: Selecting,
+    selection: SelectionOptions,
     /// Treat this integer field as a counter and keep its later increments; may be repeated
     #[arg(long, value_name = "PATH")]
     counter: Vec<String>,
@@ -66,7 +66,7 @@ pub struct Undo {
     #[arg(long, value_name = "FILE")]
     conflicts: Option<PathBuf>,
     #[command(flatten)]
-    writing: Writing,
+    writing: WriteOptions,
     #[command(flatten)]
     limits: Limits,
 }
@@ -75,7 +75,7 @@ fn preferences() -> impl TypedValueParser<Value = Preference> {
     PossibleValuesParser::new(["earlier", "later"]).try_map(|name| serde_json::from_value::<Preference>(name.into()))
 }
 
-/// Collection, kind and path.
+/// What the conflicts of one group have in common: collection, kind and path.
 type Group = (String, ConflictKind, Option<String>);
 
 #[derive(Default, Serialize)]
@@ -99,7 +99,7 @@ impl Undo {
             member: None,
         };
         let mut request = UndoRequest {
-            selection: self.selection.resolved(client, &source).await?,
+            selection: self.selection.into_selection(client, &source).await?,
             uri: self.writing.uri()?,
             allow_other_server: self.writing.allow_other_server,
             counters: self.counter,
@@ -111,7 +111,7 @@ impl Undo {
             options: self.limits.options(&source),
         };
 
-        let follow = async |request: &UndoRequest| {
+        let send = async |request: &UndoRequest| {
             // The file is created first, so that a wrong path stops the command before it writes.
             let file = self.conflicts.as_deref().map(ConflictFile::create).transpose()?;
             Report::receive(
@@ -124,7 +124,7 @@ impl Undo {
             .await
         };
 
-        let mut report = follow(&request).await?;
+        let mut report = send(&request).await?;
         report.facts.report(format);
 
         let has_work = report.view.write > 0 || !report.view.definitions.is_empty();
@@ -139,8 +139,8 @@ impl Undo {
             request.selection.since = report.facts.from.map(At::Position);
             request.selection.until = report.facts.to.map(At::Position);
             request.dry_run = false;
-            let plan = std::mem::replace(&mut report, follow(&request).await?);
-            report.facts.report_beyond(&plan.facts, format);
+            let plan = std::mem::replace(&mut report, send(&request).await?);
+            report.facts.report_new_remarks(&plan.facts, format);
         }
 
         format.print(&report, |report| report.text(&source.deployment))?;
@@ -203,14 +203,14 @@ impl Report {
                             conflict.detail = Subject::named(name).complete(&conflict.detail);
                         }
                         if let Some(file) = &mut file {
-                            file.with(|out| writeln!(out, "{}", json!(conflict)))?;
+                            file.write_with(|out| writeln!(out, "{}", json!(conflict)))?;
                         }
                         report.add(conflict, format);
                     }
                     _ => {}
                 }
             }
-            file.iter_mut().try_for_each(|file| file.with(Write::flush))
+            file.iter_mut().try_for_each(|file| file.write_with(Write::flush))
         };
 
         let received = tokio::select! {
@@ -359,7 +359,7 @@ impl ConflictFile<'_> {
         })
     }
 
-    fn with(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Outcome {
+    fn write_with(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Outcome {
         write(&mut self.writer).map_err(|error| file_error("write", self.path, &error))
     }
 }

@@ -11,7 +11,7 @@ use super::answer::Answer;
 use super::changes::operation_name;
 use super::listing::{Listing, with_documents};
 use super::query::shortened;
-use super::{Limits, columns, printable, resolved};
+use super::{Limits, columns, printable, resolve_snapshot_id};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
@@ -53,8 +53,8 @@ impl Versions {
         let request = VersionsRequest {
             namespace: self.namespace,
             id: self.id,
-            since: resolved(client, &source, self.since).await?,
-            until: resolved(client, &source, self.until).await?,
+            since: resolve_snapshot_id(client, &source, self.since).await?,
+            until: resolve_snapshot_id(client, &source, self.until).await?,
             options: self.limits.options(&source),
         };
 

@@ -10,7 +10,7 @@ use headwater_protocol::admin::ServerView;
 use crate::cli::{typed, uri};
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Writing {
+pub(super) struct WriteOptions {
     /// Connection string of the source, with write permission on the collection. Omit the password to be prompted
     #[arg(long, value_name = "URI", env = uri::TARGET.variable, hide_env_values = true, value_parser = typed::text)]
     #[arg(required_unless_present = "to_uri_file")]
@@ -29,7 +29,7 @@ pub(super) struct Writing {
     pub yes: bool,
 }
 
-impl Writing {
+impl WriteOptions {
     /// The connection string, with its password.
     pub fn uri(&self) -> Outcome<String> {
         let given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri.clone())?;

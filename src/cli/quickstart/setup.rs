@@ -41,7 +41,7 @@ impl Setup {
     /// Merges the settings from flags, environment and file.
     pub fn settings(&self) -> Outcome<Settings> {
         let config = self.config.as_deref();
-        let configured_dir = daemon::resolved([], config, |sources| text_of(sources, NODE_DIR))?;
+        let configured_dir = daemon::resolve_from_sources([], config, |sources| text_of(sources, NODE_DIR))?;
         let mut dir = self.dir.clone();
         if dir.is_none() && configured_dir.is_empty() {
             dir = Some(local::data_dir(&typed::variable));

@@ -20,7 +20,8 @@ pub(super) fn kinds(accounts: bool, settings: bool) -> Option<&'static str> {
 }
 
 impl Restore {
-    /// The advice after a restore. There is none after that of some collections, which usually go to a server that has the rest.
+    /// The command that adds the missing accounts and settings. A restore of selected collections gets no such advice, since its
+    /// target usually has them.
     pub(super) fn addition(&self, plan: &RestorePlanView) -> Option<String> {
         let missing = plan.not_requested;
         let what = kinds(missing.accounts, missing.settings)?;

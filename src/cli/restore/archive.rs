@@ -84,29 +84,29 @@ impl Sink {
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
             .await?;
-        let mut writing = Writing::begin(self, !started.plan.accounts.is_empty())?;
+        let mut writer = ArchiveWriter::begin(self, !started.plan.accounts.is_empty())?;
 
         let mut received = 0;
         while let Some(piece) = next_piece(&mut stream).await.transpose() {
             let Ok(piece) = piece else {
-                return Err(interrupted(client, started.id).await);
+                return Err(broken_stream_error(client, started.id).await);
             };
-            writing.write(&piece).await?;
+            writer.write(&piece).await?;
             // With a slow disk the next piece is always there, and Ctrl-C would never be seen.
             tokio::task::yield_now().await;
             received += piece.len() as u64;
             progress.show("receiving", received, started.bytes_total);
         }
 
-        writing.make_durable().await?;
+        writer.make_durable().await?;
         let done = final_state(client, started.id).await?;
-        writing.keep().await?;
+        writer.keep().await?;
         Ok(done)
     }
 }
 
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
-pub async fn interrupted(client: &Client, id: u64) -> CommandError {
+pub async fn broken_stream_error(client: &Client, id: u64) -> CommandError {
     let reason = restores::of(client, id).await.ok().and_then(|view| view.error);
     interruption(reason.as_deref().unwrap_or("the connection was lost"))
 }
@@ -142,7 +142,7 @@ pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
         .unwrap_or_else(|_| Err(timed_out().help("run the command again")))
 }
 
-enum Writing {
+enum ArchiveWriter {
     Stdout(tokio::io::Stdout),
     File {
         file: DumpFile,
@@ -151,15 +151,15 @@ enum Writing {
     Directory {
         extraction: Box<ArchiveToDirectory>,
         path: PathBuf,
-        _partial: Partial,
+        _partial: TempDirectory,
     },
 }
 
-impl Writing {
+impl ArchiveWriter {
     /// Creates the file or directory together with the guard that removes it. It is not async, so Ctrl-C cannot come in between.
     fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
         match sink {
-            Sink::Stdout => Ok(Writing::Stdout(tokio::io::stdout())),
+            Sink::Stdout => Ok(ArchiveWriter::Stdout(tokio::io::stdout())),
             Sink::File(path) => {
                 let temporary = TempFile::of(path);
                 let made = std::fs::OpenOptions::new()
@@ -168,17 +168,17 @@ impl Writing {
                     .mode(file_mode(has_accounts))
                     .open(&temporary.path);
                 let file = made.map_err(|error| file_error("make", &temporary.path, &error))?;
-                Ok(Writing::File {
+                Ok(ArchiveWriter::File {
                     file: DumpFile::new(file),
                     temporary,
                 })
             }
             Sink::Directory(path) => {
                 let extraction = ArchiveToDirectory::create(path).map_err(|error| extraction_error(path, &error))?;
-                Ok(Writing::Directory {
+                Ok(ArchiveWriter::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
-                    _partial: Partial(partial_of(path)),
+                    _partial: TempDirectory(partial_of(path)),
                 })
             }
         }
@@ -186,11 +186,11 @@ impl Writing {
 
     async fn write(&mut self, piece: &[u8]) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.write_all(piece).await.map_err(|error| stdout_error(&error)),
-            Writing::File { file, temporary } => file
+            ArchiveWriter::Stdout(out) => out.write_all(piece).await.map_err(|error| stdout_error(&error)),
+            ArchiveWriter::File { file, temporary } => file
                 .append(piece)
                 .map_err(|error| file_error("write", &temporary.path, &error)),
-            Writing::Directory { extraction, path, .. } => extraction
+            ArchiveWriter::Directory { extraction, path, .. } => extraction
                 .write(piece)
                 .await
                 .map_err(|error| extraction_error(path, &error)),
@@ -199,20 +199,20 @@ impl Writing {
 
     async fn make_durable(&mut self) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.flush().await.map_err(|error| stdout_error(&error)),
-            Writing::File { file, temporary } => file
+            ArchiveWriter::Stdout(out) => out.flush().await.map_err(|error| stdout_error(&error)),
+            ArchiveWriter::File { file, temporary } => file
                 .sync()
                 .await
                 .map_err(|error| file_error("write", &temporary.path, &error)),
-            Writing::Directory { .. } => Ok(()),
+            ArchiveWriter::Directory { .. } => Ok(()),
         }
     }
 
     async fn keep(self) -> Outcome {
         match self {
-            Writing::Stdout(_) => Ok(()),
-            Writing::File { temporary, .. } => temporary.keep(),
-            Writing::Directory { extraction, path, .. } => extraction
+            ArchiveWriter::Stdout(_) => Ok(()),
+            ArchiveWriter::File { temporary, .. } => temporary.keep(),
+            ArchiveWriter::Directory { extraction, path, .. } => extraction
                 .finish()
                 .await
                 .map(drop)
@@ -278,9 +278,9 @@ impl Drop for TempFile {
 }
 
 /// The temporary directory of an extraction. Whatever is left of it at the end is removed.
-struct Partial(PathBuf);
+struct TempDirectory(PathBuf);
 
-impl Drop for Partial {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         // After a complete extraction it has been renamed already.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -322,11 +322,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.archive");
         let names = || std::fs::read_dir(dir.path()).unwrap().count();
-        let mut writing = Writing::begin(&Sink::File(target.clone()), false).unwrap();
+        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false).unwrap();
         writing.write(b"half").await.unwrap();
         drop(writing);
         assert_eq!(names(), 0);
-        let mut writing = Writing::begin(&Sink::File(target.clone()), false).unwrap();
+        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false).unwrap();
         writing.write(b"whole").await.unwrap();
         writing.make_durable().await.unwrap();
         writing.keep().await.unwrap();

@@ -13,11 +13,13 @@ use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, RestorePlanView, 
 use headwater_restore::dbpath::check;
 
 use super::mongod_conf::MongodConf;
-use super::receive::{Directories, free_bytes, unfinished, writer_error};
+use super::receive::{Directories, free_bytes, unfinished_policy, writer_error};
 use crate::cli::typed;
 
-/// The bounds within which MongoDB takes a twentieth of the free space for the oplog. The lower one holds for users too.
-const OPLOG_BYTES: (u64, u64) = (990 << 20, 50 << 30);
+/// The smallest oplog of MongoDB.
+const OPLOG_MIN_BYTES: u64 = 990 << 20;
+/// By default MongoDB takes a twentieth of the free space for the oplog, but no more than this.
+const OPLOG_DEFAULT_MAX_BYTES: u64 = 50 << 30;
 /// The largest oplog of MongoDB.
 const OPLOG_MAX_BYTES: u64 = 1 << 50;
 
@@ -84,7 +86,7 @@ fn cluster_member(text: &str) -> Result<(String, String), &'static str> {
 fn oplog_size(text: &str) -> Result<u64, String> {
     match quantity::bytes(text).map_err(|error| error.to_string())? {
         // Users write the least size of MongoDB as 990MB.
-        size @ 990_000_000..=OPLOG_MAX_BYTES => Ok(size.max(OPLOG_BYTES.0)),
+        size @ 990_000_000..=OPLOG_MAX_BYTES => Ok(size.max(OPLOG_MIN_BYTES)),
         _ => Err("MongoDB accepts 990MiB to 1PiB; write a size with its unit, such as 20GiB".to_owned()),
     }
 }
@@ -146,21 +148,21 @@ impl Dbpath {
     /// Rejects a plan whose directories a server with these settings would not start on.
     pub fn check(&self, conf: &MongodConf, plan: &RestorePlanView) -> Outcome {
         let topology = self.topology();
-        let member = match &topology {
-            Topology::Standalone => Some((None, None)),
-            Topology::ReplicaSet(set) => Some((Some(set.name.as_str()), None)),
-            Topology::Cluster(cluster) => cluster.only.as_deref().map(|only| {
+        let mismatch = match &topology {
+            Topology::Standalone => conf.mismatch_with(None, None),
+            Topology::ReplicaSet(set) => conf.mismatch_with(Some(set.name.as_str()), None),
+            // One file cannot fit all members of a cluster, so it is checked only with `--only-member`.
+            Topology::Cluster(cluster) => cluster.only.as_deref().and_then(|only| {
                 let role = if only == plan.replica_set.set() {
                     "configsvr"
                 } else {
                     "shardsvr"
                 };
-                (Some(cluster.set_of(only)), Some(role))
+                conf.mismatch_with(Some(cluster.set_of(only)), Some(role))
             }),
         };
 
-        // One file cannot fit all members of a cluster.
-        match member.and_then(|(set, role)| conf.misfit(set, role)) {
+        match mismatch {
             Some(reason) => Err(CommandError::new(Exit::Conflict, reason)),
             None => Ok(()),
         }
@@ -199,10 +201,10 @@ impl Dbpath {
         check(&self.topology()).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
         let paths = self.paths(&root);
         for path in paths.values() {
-            Claim::check(path, unfinished(self.if_empty)).map_err(|error| writer_error(path, error))?;
+            Claim::check(path, unfinished_policy(self.if_empty)).map_err(|error| writer_error(path, error))?;
         }
 
-        let default_oplog_bytes = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_BYTES.0, OPLOG_BYTES.1);
+        let default_oplog_bytes = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_MIN_BYTES, OPLOG_DEFAULT_MAX_BYTES);
         let oplog_bytes = self
             .oplog_size
             .or(conf.oplog_bytes.map(|bytes| bytes.min(OPLOG_MAX_BYTES)));

@@ -70,7 +70,7 @@ impl Done {
 
         let mut start: Vec<Start> = directories
             .iter()
-            .flat_map(|directory| starts(directory, servers))
+            .flat_map(|directory| start_commands(directory, servers))
             .collect();
         let at = match at {
             At::Snapshot(id) => format!("snapshot:{id}"),
@@ -80,7 +80,7 @@ impl Done {
         let arguments = std::env::args_os()
             .skip(1)
             .map(|argument| argument.to_string_lossy().into_owned());
-        let command = repeated(arguments, &at);
+        let command = command_for_other_hosts(arguments, &at);
         let command_for = |directory: &Written| format!("{command} --to-dbpath {}", path(&directory.path));
 
         let (repeat, uri): (Vec<String>, String) = match servers.topology {
@@ -102,7 +102,7 @@ impl Done {
                     host: None,
                     command: format!("mongos --configdb {}", quoted(&config)),
                 });
-                let of_member = |member: &String| {
+                let command_for_member = |member: &String| {
                     let is_own = |directory: &&Written| {
                         directory
                             .replica_set
@@ -113,7 +113,10 @@ impl Done {
                     let directory = directories.iter().find(is_own).or(directories.first())?;
                     Some(format!("{} --only-member {member}", command_for(directory)))
                 };
-                (cluster.hosts.keys().filter_map(of_member).collect(), LOCAL.to_owned())
+                (
+                    cluster.hosts.keys().filter_map(command_for_member).collect(),
+                    LOCAL.to_owned(),
+                )
             }
         };
 
@@ -165,6 +168,7 @@ impl Done {
 }
 
 /// Adds the indexes that were not written to the lists of a restore. Returns the warnings.
+/// `is_merged` says that the shards of a cluster were restored into one directory.
 fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged: bool) -> Vec<String> {
     let mut warnings = BTreeSet::new();
     let mut seen = BTreeSet::new();
@@ -218,7 +222,7 @@ fn path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }
 
-fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
+fn start_commands(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
     let is_cluster = matches!(servers.topology, Topology::Cluster(_));
     let mut words = vec![format!("mongod --dbpath {}", path(&directory.path))];
     words.extend(servers.conf.map(|conf| format!("--config {}", path(conf))));
@@ -252,7 +256,7 @@ fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
 }
 
 /// The command with these arguments, for a fixed point in time, and without its directory, its member and passwords.
-fn repeated(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
+fn command_for_other_hosts(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
     let mut words = vec!["headwater".to_owned()];
     while let Some(argument) = arguments.next() {
         let (flag, value) = argument
@@ -279,7 +283,7 @@ mod tests {
 
     #[test]
     fn the_repeated_command_has_a_fixed_time_and_no_password() {
-        let again = |line: &str| repeated(line.split('|').map(str::to_owned), "5,1");
+        let again = |line: &str| command_for_other_hosts(line.split('|').map(str::to_owned), "5,1");
         let typed =
             "restore|--at|-15m|--only-member=sh0|--to-dbpath|x|--ns-include|my data.*|--store|s3://b/p?region=eu";
         assert_eq!(

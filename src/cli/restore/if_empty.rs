@@ -62,7 +62,8 @@ pub struct NothingToDo {
 }
 
 impl NothingToDo {
-    /// `None` if the directories are still to be written.
+    /// Examines the directories; `None` if they are still to be written. A finished directory is from this restore if it has
+    /// recorded the same [`stamp`], and it is *opened* once a server has started on it.
     pub fn of(paths: Vec<PathBuf>, stamp: &str, rejects_other: bool) -> Outcome<Option<NothingToDo>> {
         let found = Vec::from_iter(paths.iter().filter_map(|path| Some((path, Finished::at(path)?))));
         let Some((first, _)) = found.first() else {
@@ -81,7 +82,7 @@ impl NothingToDo {
             let shown = path.display();
             match (&finished.stamp, finished.is_opened) {
                 (Some(recorded), true) if recorded == stamp => {}
-                (Some(recorded), false) if recorded == stamp => warnings.extend(unbuilt(path)),
+                (Some(recorded), false) if recorded == stamp => warnings.extend(missing_index_advice(path)),
                 (_, true) | (None, false) if rejects_other => {
                     let message =
                         format!("nothing was restored, since {shown} has a database that is not from this restore");
@@ -119,7 +120,7 @@ impl NothingToDo {
 }
 
 /// Repeats the advice of the first run for a directory that still lacks indexes.
-fn unbuilt(path: &Path) -> Option<String> {
+fn missing_index_advice(path: &Path) -> Option<String> {
     let lacks_any = [PENDING_INDEXES, SEARCH_INDEXES]
         .iter()
         .any(|name| path.join(name).exists());

@@ -46,11 +46,12 @@ fn settings(text: &str) -> Result<Settings, String> {
         .lines()
         .filter_map(|line| line.split('#').next())
         .filter(|line| !line.trim().is_empty());
-    let of_line = |line: &str| {
+    let parse_legacy_line = |line: &str| {
         let (name, value) = line.split_once('=').filter(|(name, _)| !name.contains(':'))?;
         Some((name.trim().to_lowercase(), value.trim().to_owned()))
     };
-    if let Some(old) = lines.map(of_line).collect() {
+    // The file has the old format only if every line has it.
+    if let Some(old) = lines.map(parse_legacy_line).collect() {
         return Ok(old);
     }
 
@@ -75,11 +76,12 @@ impl MongodConf {
 
     fn parse(text: &str) -> Result<MongodConf, String> {
         let all = settings(text)?;
-        let is_expanded = |name: &&String| {
+        // An expansion directive takes its value from a command or a URL. That matters for the whole file and for `storage`.
+        let is_relevant_expansion = |name: &&String| {
             (name.ends_with("__exec") || name.ends_with("__rest"))
                 && ["__", "storage."].iter().any(|start| name.starts_with(start))
         };
-        if let Some(name) = all.keys().find(is_expanded) {
+        if let Some(name) = all.keys().find(is_relevant_expansion) {
             return Err(format!(
                 "only mongod can expand {name}; specify the file that `mongod --outputConfig` prints"
             ));
@@ -135,7 +137,7 @@ impl MongodConf {
     }
 
     /// Why a server with these settings would not work on the directory of this replica set, with this role in a cluster.
-    pub fn misfit(&self, set: Option<&str>, role: Option<&str>) -> Option<String> {
+    pub fn mismatch_with(&self, set: Option<&str>, role: Option<&str>) -> Option<String> {
         if let Some(configured) = self.role.as_deref().filter(|configured| Some(*configured) != role) {
             return Some(format!(
                 "the mongod.conf has the role {configured}, and the directory is for {}; specify the file of that server, or write a \
@@ -190,14 +192,19 @@ mod tests {
             assert_eq!(MongodConf::parse(text).as_ref(), Ok(&wanted), "{text}");
         }
         assert_eq!(MongodConf::parse("# nothing\n"), Ok(MongodConf::default()));
-        assert_eq!(wanted.misfit(Some("rs0"), Some("shardsvr")), None);
+        assert_eq!(wanted.mismatch_with(Some("rs0"), Some("shardsvr")), None);
         assert!(
             wanted
-                .misfit(Some("sh0"), Some("shardsvr"))
+                .mismatch_with(Some("sh0"), Some("shardsvr"))
                 .unwrap()
                 .contains("MEMBER=rs0/")
         );
-        assert!(wanted.misfit(Some("rs0"), None).unwrap().contains("role shardsvr"));
+        assert!(
+            wanted
+                .mismatch_with(Some("rs0"), None)
+                .unwrap()
+                .contains("role shardsvr")
+        );
     }
 
     #[test]

@@ -63,7 +63,7 @@ async fn build(
     has_rules: bool,
 ) -> Outcome<Vec<String>> {
     let mut mongod = Mongod::find(program).await?;
-    mongod.enter(&directory.path)?;
+    mongod.use_directory(&directory.path)?;
 
     let work = async {
         let uri = mongod.start_privately(subdirectories).await?;
@@ -80,6 +80,6 @@ async fn build(
         rejected = work => rejected,
     };
 
-    let shutdown = mongod.leave().await;
+    let shutdown = mongod.shut_down().await;
     rejected.and_then(|rejected| shutdown.map(|()| rejected))
 }

@@ -31,13 +31,13 @@ pub async fn read_back(
             Some(set) if directories.len() > 1 => Some(set.name.clone()),
             _ => None,
         };
-        let reading = Reading {
+        let reader = DirectoryReader {
             mongod: Mongod::find(program).await?,
             member,
             has_rules,
             findings: &mut findings,
         };
-        let outcome = reading.run(&directory.path, subdirectories, collections).await;
+        let outcome = reader.run(&directory.path, subdirectories, collections).await;
 
         let Err(error) = outcome else { continue };
         let path = directory.path.display();
@@ -56,23 +56,23 @@ pub async fn read_back(
     Ok(findings.report())
 }
 
-/// The reading of one directory.
-struct Reading<'a> {
+/// Reads one directory back, and adds what it finds to `findings`.
+struct DirectoryReader<'a> {
     mongod: Mongod,
     member: Option<String>,
     has_rules: bool,
     findings: &'a mut Findings,
 }
 
-impl Reading<'_> {
+impl DirectoryReader<'_> {
     async fn run(mut self, path: &Path, subdirectories: Subdirectories, collections: &[SentCollection]) -> Outcome {
-        self.mongod.enter(path)?;
+        self.mongod.use_directory(path)?;
         let outcome = tokio::select! {
             biased;
             () = stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "the command was interrupted")),
             outcome = self.read_all(subdirectories, collections) => outcome,
         };
-        let shutdown = self.mongod.leave().await;
+        let shutdown = self.mongod.shut_down().await;
         outcome.and(shutdown)
     }
 
@@ -100,7 +100,7 @@ impl Reading<'_> {
         let began = Instant::now();
         let compared = tokio::select! {
             biased;
-            error = self.mongod.ended() => Err(error),
+            error = self.mongod.wait_for_exit() => Err(error),
             compared = collection.compare(target, &mut self.findings.unchecked) => compared.map_err(server_error),
         };
         self.findings.read_ms += began.elapsed().as_millis() as u64;

@@ -18,7 +18,7 @@ use headwater_restore::dbpath::Sent;
 use tokio::sync::mpsc;
 
 use crate::cli::progress::Progress;
-use crate::cli::restore::archive::{final_state, interrupted};
+use crate::cli::restore::archive::{broken_stream_error, final_state};
 use crate::output::bytes;
 use crate::signals;
 
@@ -45,7 +45,7 @@ pub struct Directories {
 }
 
 /// What a restore with or without `--if-empty` does about an unfinished one.
-pub fn unfinished(if_empty: bool) -> Unfinished {
+pub fn unfinished_policy(if_empty: bool) -> Unfinished {
     if if_empty {
         Unfinished::Erase
     } else {
@@ -119,9 +119,10 @@ impl Directories {
         }
 
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
-        // The files that are erased make room, and the first attempt has checked the space.
-        let is_repeated = |path: &PathBuf| Claim::check(path, Unfinished::Erase).is_ok_and(|files| !files.is_empty());
-        if self.checks_space && !self.paths.values().any(is_repeated) {
+        // A retry skips the check: the first attempt has passed it, and its files, which take space now, will be erased.
+        let has_unfinished_restore =
+            |path: &PathBuf| Claim::check(path, Unfinished::Erase).is_ok_and(|files| !files.is_empty());
+        if self.checks_space && !self.paths.values().any(has_unfinished_restore) {
             check_space(&self.root, plan).map_err(|error| error.help(help))
         } else {
             Ok(())
@@ -141,7 +142,7 @@ impl Directories {
         let is_verified = started.plan.verify.is_some();
         let write = move |pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch| {
             let claims = paths.into_iter().map(|(name, path)| {
-                let claim = Claim::take(&path, unfinished(stamp.is_some()))?;
+                let claim = Claim::take(&path, unfinished_policy(stamp.is_some()))?;
                 if let Some(stamp) = &stamp {
                     claim.stamp(stamp)?;
                 }
@@ -174,8 +175,8 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     headwater_host::blocking::run(&TokioTasks::on(tokio::runtime::Handle::current()), work).await
 }
 
-/// Gives the stream of a restore to work that blocks and writes below `path`. It always waits for that work, which
-/// removes its files after a failure.
+/// Feeds the stream of a restore to `work`, which runs on a blocking thread and writes below `path`. Even after Ctrl-C or a broken
+/// stream it waits for `work` to end, so that it can remove its files.
 pub async fn consume<T: Send + 'static>(
     client: &Client,
     started: &RestoreView,
@@ -204,7 +205,7 @@ pub async fn consume<T: Send + 'static>(
             // Sending fails only if the worker has ended, which reports its own error.
             _ = sender.send(piece).await;
         }
-        interrupted(client, started.id).await
+        broken_stream_error(client, started.id).await
     };
 
     let mut progress = Progress::start();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView, WARNING};
 
-use super::{Restore, addition, of, rules, search_commands, verdict};
+use super::{Restore, addition, rules, search_commands, source_text, verdict};
 use crate::cli::follower;
 use crate::cli::past::printable;
 use crate::output::{bytes, pairs, seconds, table, warning};
@@ -48,7 +48,7 @@ impl Restore {
     /// The plan, as text.
     pub(super) fn plan_text(&self, plan: &RestorePlanView) -> String {
         let mut facts = Vec::from_iter(warnings(plan).into_iter().map(|text| ("warning", text)));
-        facts.extend([("restore", of(plan)), ("at", restore_point::position(plan.at))]);
+        facts.extend([("restore", source_text(plan)), ("at", restore_point::position(plan.at))]);
         if let At::WallClock(ms) = &self.at.at
             && ms / 1000 != i64::from(plan.at.t)
         {
@@ -56,7 +56,11 @@ impl Restore {
         }
         facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
 
-        facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
+        facts.extend([
+            ("base", base(plan)),
+            ("plus", oplog(plan)),
+            ("to", self.destination_text(&plan.to)),
+        ]);
         facts.extend(
             plan.server
                 .iter()
@@ -117,7 +121,7 @@ impl Restore {
     }
 
     /// The destination of the data, as text.
-    fn to(&self, service: &str) -> String {
+    fn destination_text(&self, planned_destination: &str) -> String {
         if let Some(path) = &self.to_dbpath {
             return format!("the data directory {}", path.display());
         }
@@ -125,7 +129,7 @@ impl Restore {
             (Some(path), _) => format!("the directory {}", path.display()),
             (_, Some(path)) if path.as_os_str() == "-" => "standard output".to_owned(),
             (_, Some(path)) => format!("the archive {}", path.display()),
-            _ => service.to_owned(),
+            _ => planned_destination.to_owned(),
         }
     }
 
@@ -178,14 +182,16 @@ impl Restore {
                     .map(str::to_owned)
                     .collect();
                 names.dedup();
-                format!("; missing or incomplete: {}", few(&names))
+                format!("; missing or incomplete: {}", abbreviate_list(&names))
             }
         };
 
         let instant = restore_point::position(done.plan.at);
-        let to = self.to(&done.plan.to);
-        text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
-            + &verdict::closing_lines(done)
+        let to = self.destination_text(&done.plan.to);
+        text + &format!(
+            "Restored {amount} as of {instant} to {to} in {}{missing}.",
+            duration_text(took)
+        ) + &verdict::closing_lines(done)
     }
 }
 
@@ -225,7 +231,7 @@ fn oplog(plan: &RestorePlanView) -> String {
     }
 }
 
-fn span(took: Duration) -> String {
+fn duration_text(took: Duration) -> String {
     match took.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} min {} s", seconds / 60, seconds % 60),
@@ -234,7 +240,7 @@ fn span(took: Duration) -> String {
 }
 
 /// The first of several names, and how many more there are.
-pub(super) fn few(names: &[String]) -> String {
+pub(super) fn abbreviate_list(names: &[String]) -> String {
     const FEW: usize = 10;
     let shown = names.iter().take(FEW).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(FEW) {

@@ -7,7 +7,7 @@ use headwater_protocol::admin::{RestoreState, RestoreView};
 use headwater_protocol::read_back::{ReadBackReport, ReadBackVerdict};
 use headwater_restore::read_back::shortened;
 
-use super::text::few;
+use super::text::abbreviate_list;
 use crate::cli::past::printable;
 use crate::output::counted;
 
@@ -65,7 +65,7 @@ pub(super) fn require_equal(restore: &RestoreView) -> Outcome {
     };
     let message = format!(
         "the target of restore {id} differs from what was sent, in {}",
-        few(&names)
+        abbreviate_list(&names)
     );
     Err(CommandError::new(Exit::Verification, message).help(help))
 }

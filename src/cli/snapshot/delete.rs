@@ -55,7 +55,7 @@ impl Delete {
         let name = &self.name;
         let id = snapshot_id::full_id(client, name, id).await?;
         let view: SnapshotView = client.get(&snapshot_route(name, &id)).await?;
-        let timeline = timeline::of(client, name).await?;
+        let timeline = timeline::fetch(client, name).await?;
         let lost = losses::lost(&timeline, &[&id]);
         let notice = trash::deletion_notice(client).await?;
         let about = format!(
@@ -90,7 +90,7 @@ impl Delete {
             .timestamp()
             .as_millisecond()
             .saturating_sub_unsigned(age_ms);
-        let old_snapshots = losses::up_to(client.get(&list_route(name)).await?, last_ms);
+        let old_snapshots = losses::deletable_up_to(client.get(&list_route(name)).await?, last_ms);
         let ids: Vec<&SnapshotId> = old_snapshots.iter().map(|view| &view.id).collect();
         if old_snapshots.is_empty() && self.dry_run {
             let plan = json!({ "snapshots": ids, "no_longer_restorable": [] });
@@ -99,10 +99,10 @@ impl Delete {
 
         let notice = trash::deletion_notice(client).await?;
         if !old_snapshots.is_empty() {
-            let lost = losses::lost(&timeline::of(client, name).await?, &ids);
+            let lost = losses::lost(&timeline::fetch(client, name).await?, &ids);
             let about = format!(
                 "{} {} {notice}",
-                losses::about(name, &old_snapshots),
+                losses::deletion_text(name, &old_snapshots),
                 losses::lost_text(&lost)
             );
             if self.dry_run {

@@ -17,7 +17,7 @@ use headwater_store::store_move::PastCopy;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::failure_of;
+use super::move_error;
 use crate::cli::{daemon, typed};
 use crate::master_keys;
 use crate::node::store_uris;
@@ -124,10 +124,10 @@ impl CopyStore {
         crate::owner::require_of_store(&self.to)?;
         let copy = PastCopy::inspect(host, &store_uris(&settings), &self.to)
             .await
-            .map_err(failure_of)?;
-        let plan = copy.plan().await.map_err(failure_of)?;
+            .map_err(move_error)?;
+        let plan = copy.plan().await.map_err(move_error)?;
         if !self.dry_run {
-            copy.carry_out(&plan).await.map_err(failure_of)?;
+            copy.carry_out(&plan).await.map_err(move_error)?;
         }
 
         let report = CopyReport {

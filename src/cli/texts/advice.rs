@@ -110,7 +110,7 @@ fn shape(program: &Command, words: &[String]) -> Vec<String> {
 
 #[test]
 fn every_named_command_exists_and_advice_is_complete() {
-    let mut parser = with_any_values(Cli::described());
+    let mut parser = with_any_values(Cli::definition());
     let mut mentions: Vec<String> = every_command().into_iter().map(|(name, _)| name).collect();
     mentions.push("headwater COMMAND --help".to_owned());
 
@@ -132,7 +132,7 @@ fn every_named_command_exists_and_advice_is_complete() {
 
 #[test]
 fn all_advice_is_listed_with_the_test_that_pastes_it() {
-    let program = Cli::described();
+    let program = Cli::definition();
     let read = |path: &str| std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap_or_default();
     let list = read("tests/advice.txt");
 

@@ -28,7 +28,7 @@ fn paths(command: &Command) -> Vec<Vec<&str>> {
 
 #[test]
 fn the_command_line_page_is_current() {
-    let program = reproducible(Cli::described());
+    let program = reproducible(Cli::definition());
     let mut page = format!("# Command line\n\n{GENERATED}\n\nThis page has the `--help` of every command.\n");
     for path in paths(&program) {
         let help = program.clone().try_get_matches_from(path.iter().chain(&["--help"]));

@@ -273,7 +273,7 @@ fn state(view: &CheckView) -> String {
     }
 }
 
-fn verified(view: &CheckView) -> String {
+fn coverage_text(view: &CheckView) -> String {
     if let Some(documents) = view.documents {
         return format!("{} compared with the source", counted(documents as usize, "document"));
     }
@@ -310,7 +310,7 @@ pub fn text(view: &CheckView) -> String {
         ("state", state(view)),
         ("asked", view.asked.clone()),
         ("took", format!("{:.1} s", view.seconds)),
-        ("verified", verified(view)),
+        ("verified", coverage_text(view)),
         ("read", rate(view)),
     ];
 

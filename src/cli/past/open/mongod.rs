@@ -29,12 +29,12 @@ use crate::cli::snapshot_id;
 use crate::output::Format;
 use crate::signals::stop_or_hangup;
 
-/// As many as a load uses.
+/// The connections to the server: as many as a restore to a server uses.
 const CONNECTIONS: u32 = 16;
 
 impl Open {
     /// Runs the command. Without a password, the printed address has a random one.
-    pub(super) async fn by_mongod(
+    pub(super) async fn run_with_mongod(
         &self,
         program: &Path,
         password: Option<Zeroizing<String>>,
@@ -100,7 +100,7 @@ impl Open {
 
         tokio::select! {
             () = stop_or_hangup() => return Ok(()),
-            error = mongod.ended() => return Err(error),
+            error = mongod.wait_for_exit() => return Err(error),
             idle = until_idle(&reader, Duration::from_millis(self.idle_timeout)) => idle?,
         }
         errln!("Closed after {} without a query.", self.idle_timeout_text());
@@ -161,7 +161,7 @@ async fn start_on_written_directory(
 async fn start_and_load(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
     let temporary = std::env::temp_dir();
     let file = tempfile::tempfile().map_err(|error| file_error("create a file in", &temporary, &error))?;
-    mongod.empty()?;
+    mongod.clear_data()?;
     let (done, spool) = consume(client, started, &temporary, |pieces, watch| {
         Spool::fill(file, pieces, watch)
     })

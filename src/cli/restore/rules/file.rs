@@ -59,31 +59,8 @@ pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
     let file = yaml::read::<File>(text)?.filter(|file| !file.rules.is_empty());
     let file = file.ok_or("the file has no rules; name at least one under `rules:`")?;
 
-    // A misplaced secret must not be quoted.
-    let of_file = file.secret_file.get("secretFile", |name| {
-        uri::secret_in_file(&path.with_file_name(name))
-            .map_err(|_| "the file is missing, unreadable or empty; its path is relative to the rules".to_owned())
-    });
-    let of_variable = file.secret_env.get("secretEnv", |name| {
-        uri::secret_in_variable(name).ok_or_else(|| "that variable is unset or empty".to_owned())
-    });
-    let secret = match (of_file?, of_variable?) {
-        (Some(_), Some(_)) => return Err("set only one of secretFile and secretEnv".to_owned()),
-        (in_file, in_variable) => in_file.or(in_variable),
-    };
-
-    let others = file.others.get("others", |text| match text.to_lowercase().as_str() {
-        "reject" => Ok(OtherCollections::Reject),
-        "keep" => Ok(OtherCollections::Keep),
-        "empty" => Ok(OtherCollections::Empty),
-        _ => Err("write reject, keep or empty".to_owned()),
-    });
-    let is_version_2 = file.version.get("version", |text| match text {
-        "1" => Ok(false),
-        "2" => Ok(true),
-        _ => Err("this release knows 1 and 2; write 2".to_owned()),
-    });
-    let is_version_2 = is_version_2?.unwrap_or(false);
+    let secret = file.read_secret(path)?;
+    let is_version_2 = file.version.get("version", parse_version)? == Some(2);
 
     let mut lists = BTreeMap::new();
     for (name, list) in &file.lists {
@@ -92,11 +69,11 @@ pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
     }
 
     Ok(RestoreRules {
-        // A daemon of 0.4.0 takes version 1 only without its number.
+        // Version 1 is sent as no `version` at all, since a daemon of 0.4.0 does not know that field.
         version: is_version_2.then_some(2),
         lists,
         secret: secret.map(|secret| MaskSecret(secret.trim().to_owned())),
-        others: others?.unwrap_or_default(),
+        others: file.others.get("others", parse_others)?.unwrap_or_default(),
         rules: file
             .rules
             .iter()
@@ -105,11 +82,47 @@ pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
     })
 }
 
+fn parse_version(text: &str) -> Result<u32, String> {
+    match text {
+        "1" => Ok(1),
+        "2" => Ok(2),
+        _ => Err("this release knows 1 and 2; write 2".to_owned()),
+    }
+}
+
+fn parse_others(text: &str) -> Result<OtherCollections, String> {
+    match text.to_lowercase().as_str() {
+        "reject" => Ok(OtherCollections::Reject),
+        "keep" => Ok(OtherCollections::Keep),
+        "empty" => Ok(OtherCollections::Empty),
+        _ => Err("write reject, keep or empty".to_owned()),
+    }
+}
+
+impl File {
+    /// The secret from `secretFile` or `secretEnv`. Errors do not repeat those values, since a user may have put the secret
+    /// itself there.
+    fn read_secret(&self, rules_path: &Path) -> Result<Option<String>, String> {
+        let from_file = self.secret_file.get("secretFile", |name| {
+            uri::secret_in_file(&rules_path.with_file_name(name))
+                .map_err(|_| "the file is missing, unreadable or empty; its path is relative to the rules".to_owned())
+        })?;
+        let from_variable = self.secret_env.get("secretEnv", |name| {
+            uri::secret_in_variable(name).ok_or_else(|| "that variable is unset or empty".to_owned())
+        })?;
+
+        if from_file.is_some() && from_variable.is_some() {
+            return Err("set only one of secretFile and secretEnv".to_owned());
+        }
+        Ok(from_file.or(from_variable))
+    }
+}
+
 impl List {
-    fn read(&self, rules: &Path) -> Result<Vec<String>, String> {
+    fn read(&self, rules_path: &Path) -> Result<Vec<String>, String> {
         let path = self
             .file
-            .get("file", |name| Ok(rules.with_file_name(name)))?
+            .get("file", |name| Ok(rules_path.with_file_name(name)))?
             .ok_or("it names no file")?;
         let id_type = self
             .r#type
@@ -125,19 +138,20 @@ impl List {
 impl Rule {
     fn parse(&self, is_version_2: bool) -> Result<RestoreRule, String> {
         let ns = self.ns.get("ns", pattern)?.ok_or("a rule has no ns")?;
-        let named = |reason: &str| format!("the rule for {ns}: {reason}");
+        let in_this_rule = |reason: &str| format!("the rule for {ns}: {reason}");
         if self.only.as_ref().is_some_and(Vec::is_empty) || self.mask.as_ref().is_some_and(BTreeMap::is_empty) {
-            return Err(named("only or mask is empty; fill it, or remove the key"));
+            return Err(in_this_rule("only or mask is empty; fill it, or remove the key"));
         }
 
         let masks = self.mask.iter().flatten();
-        let masks =
-            masks.map(|(path, with)| mask(written::value(path), with, is_version_2).map_err(|reason| named(&reason)));
+        let masks = masks.map(|(path, definition)| {
+            parse_mask(written::value(path), definition, is_version_2).map_err(|reason| in_this_rule(&reason))
+        });
         Ok(RestoreRule {
-            filter: filter("filter", self.filter.as_ref()).map_err(|reason| named(&reason))?,
+            filter: filter("filter", self.filter.as_ref()).map_err(|reason| in_this_rule(&reason))?,
             only: paths("only", self.only.as_deref().unwrap_or_default())?,
             mask: masks.collect::<Result<_, _>>()?,
-            spare: filter("spare", self.spare.as_ref()).map_err(|reason| named(&reason))?,
+            spare: filter("spare", self.spare.as_ref()).map_err(|reason| in_this_rule(&reason))?,
             may_be_absent: paths("mayBeAbsent", &self.may_be_absent)?,
             unmasked: paths("unmasked", &self.unmasked)?,
             ns,
@@ -160,18 +174,20 @@ fn paths(key: &str, all: &[Scalar]) -> Result<Vec<String>, String> {
         .collect()
 }
 
-fn mask(path: &str, written_as: &Value, is_version_2: bool) -> Result<Mask, String> {
+/// Parses the mask of one field: words such as `hash, optional`, or `{set: VALUE}` with its options.
+fn parse_mask(path: &str, definition: &Value, is_version_2: bool) -> Result<Mask, String> {
     let unknown = || {
         format!(
             "the mask of {path} is unknown; write remove, hash, email or {{set: VALUE}}, and a nested field as parent.field"
         )
     };
 
-    let (with, optional) = match written_as {
+    let (kind, optional) = match definition {
         Value::String(text) => {
             let text = written::value(text).to_lowercase();
             let mut words = Vec::from_iter(text.split([' ', ',']).filter(|word| !word.is_empty()));
-            let optional = words.extract_if(.., |word| *word == "optional").count() > 0;
+            let optional = words.contains(&"optional");
+            words.retain(|word| *word != "optional");
             match words[..] {
                 ["remove"] => (MaskKind::Remove, optional),
                 ["hash"] => (MaskKind::Hash, optional),
@@ -186,40 +202,44 @@ fn mask(path: &str, written_as: &Value, is_version_2: bool) -> Result<Mask, Stri
         {
             let value = keys.get("set").ok_or_else(unknown)?;
             let value = if is_version_2 {
-                as_in_filter(value)
+                to_mongosh_syntax(value)
             } else {
                 value.to_string()
             };
-            (MaskKind::Set(value), is_on(written_as, "optional")?)
+            (MaskKind::Set(value), is_on(definition, "optional")?)
         }
         _ => return Err(unknown()),
     };
 
     Ok(Mask {
         path: path.to_owned(),
-        with,
+        with: kind,
         optional,
-        change_type: is_on(written_as, "changeType")?,
+        change_type: is_on(definition, "changeType")?,
     })
 }
 
 fn is_on(mask: &Value, key: &str) -> Result<bool, String> {
     match mask.get(key) {
+        // YAML may have read a boolean or a string. Both are written as JSON, and `written::value` removes a string's quotes.
         Some(value) => on_or_off(written::value(&value.to_string())),
         None => Ok(false),
     }
 }
 
-/// A value in the syntax of mongosh. What YAML has read as a string is text, except for a call such as `ISODate(…)`. A second
-/// pair of quotes makes text of that too.
-fn as_in_filter(value: &Value) -> String {
+/// Writes the value of `set` in the syntax of mongosh. A YAML string becomes a quoted string, unless it looks like a call such as
+/// `ISODate(…)`, which passes unchanged. So does `"ISODate(…)"` with quotes of its own: that is how users write such a string.
+fn to_mongosh_syntax(value: &Value) -> String {
     match value {
         Value::String(text) if is_call(text.trim_start_matches(['\'', '"'])) => text.clone(),
-        Value::Array(elements) => format!("[{}]", Vec::from_iter(elements.iter().map(as_in_filter)).join(", ")),
+        Value::Array(elements) => format!(
+            "[{}]",
+            Vec::from_iter(elements.iter().map(to_mongosh_syntax)).join(", ")
+        ),
         Value::Object(fields) => {
             let fields = fields
                 .iter()
-                .map(|(name, value)| format!("{}: {}", Value::from(name.as_str()), as_in_filter(value)));
+                .map(|(name, value)| format!("{}: {}", Value::from(name.as_str()), to_mongosh_syntax(value)));
             format!("{{{}}}", Vec::from_iter(fields).join(", "))
         }
         plain => plain.to_string(),

@@ -1,6 +1,6 @@
 //! Reads the file of a list: ids as a spreadsheet, `mongoexport`, mongosh or an editor has saved them.
 //!
-//! An id that is misread brings an erased person back, so nothing ambiguous is guessed. No error quotes a value.
+//! A list may name the people whose data must stay erased, so nothing ambiguous is guessed. No error repeats a value.
 
 use std::fs::File;
 use std::io::Read;
@@ -168,7 +168,8 @@ fn cells_of_lines(text: &str, id_type: IdType) -> Result<Vec<Cell>, String> {
     Ok(cells)
 }
 
-/// Whatever stands above the heading is a title, unless it can be an id: sorting a file moves its heading down.
+/// The cells below the heading `column` in a CSV table. Lines above the heading are skipped as titles. If one of them could hold
+/// an id, that is an error: sorting a file moves its heading down among the ids.
 fn cells_of_table(text: &str, id_type: IdType, column: &str) -> Result<Vec<Cell>, String> {
     let is_column = |cell: &String| cell.eq_ignore_ascii_case(column);
     let heading = rows(text, &SEPARATORS)?
@@ -177,7 +178,7 @@ fn cells_of_table(text: &str, id_type: IdType, column: &str) -> Result<Vec<Cell>
     let no_heading = || format!("no line has the heading {column}; fix `column`");
     let line = heading.ok_or_else(no_heading)?.line;
 
-    // The heading shows the separator. The others may be part of a value.
+    // The separator is the one that is most frequent in the heading. The others may be part of a value.
     let heading_text = text.lines().nth(line - 1).unwrap_or_default();
     let separator = SEPARATORS
         .into_iter()
