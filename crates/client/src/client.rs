@@ -248,6 +248,8 @@ impl Client {
             };
 
             last_error = match sent {
+                // A daemon has said why it cannot serve. That explains more than another daemon that is down.
+                Err(error) if error.is_connect() && last_error.exit == Exit::Retry => continue,
                 Err(error) if may_try_next => broken_connection_error(&error),
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => error_of(response).await,
@@ -428,6 +430,20 @@ mod tests {
             }
             assert_eq!(client.get::<Vec<u8>>("/200").await.unwrap(), [1, 2]);
             assert_eq!(client.get::<String>("/200").await.unwrap_err().exit, Exit::Failed);
+        })
+        .await;
+    }
+
+    #[actix_rt::test]
+    async fn a_daemon_that_is_down_does_not_hide_the_answer_of_another() {
+        // A socket that is bound and does not listen refuses connections, and keeps its port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let down = format!("http://{}", socket.local_addr().unwrap());
+
+        with_service(async |url: String| {
+            let error = client(&[&url, &down, &down]).get::<Vec<u8>>("/503").await.unwrap_err();
+            assert_eq!((error.exit, error.message.as_str()), (Exit::Retry, "reason"));
         })
         .await;
     }

@@ -457,7 +457,7 @@ async fn advice_on_lost_daemons_works() -> Result<()> {
 
     trio.daemon(1)?.kill()?;
     let status = until_printed(trio.commands(), "cluster status", "No leader").await?;
-    let error = until_printed(trio.commands(), "status", "needs no daemon").await?;
+    let error = until_printed(trio.commands(), "deployment stop default", "needs no daemon").await?;
     trio.daemon(0)?.kill()?;
     for message in [status, error] {
         let machine = env.headwater()?;
