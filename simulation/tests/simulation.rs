@@ -387,7 +387,7 @@ fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay
 }
 
 #[test]
-#[ignore = "takes a minute on every core"]
+#[ignore = "takes three minutes on every core"]
 fn a_standby_equals_the_source_after_every_step_and_after_its_promotion() {
     let drill = Some(Drill::Follow);
     let outcomes = all(0..12, Options { drill, ..SWARM });

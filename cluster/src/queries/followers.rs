@@ -31,16 +31,25 @@ impl Following {
             .min_by_key(|(_, hold)| hold.at)
     }
 
-    /// Why follower `id` waits for a user, with the choices; `None` unless it has reached a loss.
+    /// The step of a follower that can get no closer to a loss. The last point in time before a loss is not always restorable, as
+    /// when the outcome of a transaction was lost too.
+    pub fn step_before_loss(loss: Ts) -> String {
+        // The control state keeps only 64 bytes of a step.
+        format!("paused at the loss after {loss}")
+    }
+
+    /// Why follower `id` waits for a user, with the choices; `None` unless it is as close to a loss as it can get.
     pub fn pause(&self, id: u64, state: &State, name: &DeploymentName) -> Option<String> {
         let (_, loss) = self.loss(state, name).filter(|_| self.promotion.is_none())?;
-        let at = self.at.filter(|at| *at >= loss.at)?;
+        let step = Following::step_before_loss(loss.at);
+        let is_closest = state.restores.get(&id).is_some_and(|restore| restore.step == step);
+        let at = self.at.filter(|at| *at >= loss.at || is_closest)?;
 
-        let place = if at == loss.at { "before" } else { "after" };
+        let place = if at <= loss.at { "before" } else { "after" };
         Some(format!(
             "it has paused {place} a loss at the source. To use the data from before the loss, run \
              `headwater promote {name} --restore {id} --at {}`. To let the target lose them too, run `headwater restores resume {id}`",
-            loss.at
+            loss.at.min(at)
         ))
     }
 

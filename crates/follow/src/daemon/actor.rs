@@ -16,7 +16,7 @@ use headwater_restorer::{Subject, stored_request, whole_request};
 use tokio::time::Instant;
 
 use super::Sources;
-use super::goal::Horizon;
+use super::goal::{Horizon, Obstacle};
 use super::guard::{Guard, Purpose};
 use super::orders::{standing, uri_of};
 use super::reporter::Reporter;
@@ -227,6 +227,14 @@ impl Run {
         outcome
     }
 
+    /// The last point in time before the earliest loss that no user has accepted.
+    fn loss(&self, following: &Following) -> Option<Ts> {
+        let state = self.set.ctx.control.state();
+        following
+            .loss(&state, self.set.id.deployment())
+            .map(|(_, hold)| hold.at)
+    }
+
     fn purpose(&self) -> Purpose {
         self.promotion.map_or(Purpose::Following, |_| Purpose::Promotion)
     }
@@ -321,18 +329,32 @@ impl Run {
         let goal = match choose() {
             Ok(goal) => goal,
             Err(obstacle) => {
-                self.rest(follower, obstacle.text()).await?;
+                let step = match self.loss(following) {
+                    Some(loss) if obstacle == Obstacle::Loss => Following::step_before_loss(loss),
+                    _ => obstacle.text().to_owned(),
+                };
+                self.rest(follower, &step).await?;
                 return Ok(interval);
             }
         };
-        self.announce(follower, goal).await?;
+        // It was announced before, and the follower stays paused while it tries again.
+        let retries_before_loss = open.is_none() && premature == Some(goal) && self.loss(following) == Some(goal);
+        if !retries_before_loss {
+            self.announce(follower, goal).await?;
+        }
         // Only now this node surely knows the holds that the owners of other shards had placed.
         if choose() != Ok(goal) {
             return Ok(Duration::ZERO);
         }
 
         let outcome = self.advance(follower, subject, goal).await;
-        if premature.is_none() && matches!(outcome, Err(Setback::Target(FollowError::NotYet(_)))) {
+        let is_premature = matches!(outcome, Err(Setback::Target(FollowError::NotYet(_))));
+        if is_premature && retries_before_loss {
+            self.premature = Some(goal);
+            self.rest(follower, &Following::step_before_loss(goal)).await?;
+            return Ok(interval);
+        }
+        if is_premature && premature.is_none() {
             self.premature = Some(goal);
             self.reporter.report(Some(standing(follower.mark()))).await?;
             return Ok(BACKOFF_MIN);

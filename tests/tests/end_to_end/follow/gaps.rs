@@ -2,12 +2,14 @@
 
 use anyhow::{Context, Result, ensure};
 use bson::doc;
+use headwater_model::Ts;
 use headwater_tests::damage::{PACK_IS_DAMAGED, PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::replica_set::copy_data;
+use headwater_tests::verification::instant_of;
 use headwater_tests::{Cluster, TestEnvironment, until};
 use serde_json::Value;
 
-use super::setup::{Pair, follow, protect, raise_orders, shop_of, until_alert, until_shown, uuid_of};
+use super::setup::{Pair, command, delete, follow, protect, raise_orders, shop_of, until_alert, until_shown, uuid_of};
 use crate::setup::case::{Case, count, fill, says, server};
 use crate::setup::shop;
 
@@ -134,7 +136,7 @@ async fn a_lost_range_stops_the_follower_and_deletes_nothing() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "the gate has two tests of followers"]
-async fn one_id_on_two_shards_stops_the_follower() -> Result<()> {
+async fn one_id_on_two_shards_stops_the_follower_and_a_drop_pauses_it() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let cluster = Cluster::start(&env, 2).await?;
     let mut router = cluster.router().await?;
@@ -156,5 +158,34 @@ async fn one_id_on_two_shards_stops_the_follower() -> Result<()> {
     until_alert(&headwater, true).await?;
     let names_it = |follower: &Value| follower["held_up_by"].to_string().contains("shop.orders");
     until_shown(&headwater, id, "the collection", names_it).await?;
-    wanted.require_equal(&shop_of(target.client()).await?)
+    wanted.require_equal(&shop_of(target.client()).await?)?;
+
+    router.run("shop", delete("orders", doc! { "k": 1 })).await?;
+    let orders = Vec::from_iter((2..=300).map(|id| doc! { "_id": id, "k": id - 150 }));
+    router
+        .run("shop", doc! { "insert": "orders", "documents": orders })
+        .await?;
+    let filled = Ts::from(router.level().await?);
+    until("the follower to go on", || async {
+        // It fails again until the backup has the deletion.
+        command(&headwater, "restores resume 1").await?;
+        let restore = headwater.json(&["restores", "show", "1"]).await?;
+        Ok(instant_of(&restore["follower"]).filter(|at| *at >= filled))
+    })
+    .await?;
+
+    router.run("shop", doc! { "dropDatabase": 1 }).await?;
+    let paused = until_shown(&headwater, id, "the pause", |follower| follower["state"] == "paused").await?;
+    let at = instant_of(&paused["follower"]).context("no point in time")?;
+    headwater.daemon()?.kill()?;
+
+    let store = headwater.node_folder().join("store");
+    let promote = format!(
+        "promote default --at {at} --yes --to-uri {} --store file:{}",
+        target.uri(),
+        store.display()
+    );
+    says(&command(&headwater, &promote).await?, 0, &[])?;
+    ensure!(count(target.client(), "shop", "orders").await? == 300);
+    Ok(())
 }
