@@ -32,10 +32,33 @@ pub fn client() -> String {
 /// Encrypts the key in a file with certificate and key again, so that the driver can read it. Asks for the old password
 /// and a new one.
 pub fn encrypted(file: &str) -> String {
+    let file = headwater_model::shell::quoted(file);
     format!("(openssl x509 -in {file} && openssl pkcs8 -topk8 -v2 aes256 -in {file}) > new.pem")
 }
 
+/// X.509 allows no more, and the names of pods in Kubernetes are often longer.
+const COMMON_NAME_MAX_CHARS: usize = 64;
+
 fn subject_options(host: &str) -> String {
     let kind = if host.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
-    format!("-subj /CN={host} -addext subjectAltName={kind}:{host} {NO_AUTHORITY}")
+    // Clients check only the alternative name, which has no such limit.
+    let common_name: String = host.chars().take(COMMON_NAME_MAX_CHARS).collect();
+    format!("-subj /CN={common_name} -addext subjectAltName={kind}:{host} {NO_AUTHORITY}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_host_name_is_whole_only_in_the_alternative_name() {
+        let host = "mongo.".repeat(20) + "local";
+        let expected = format!("/CN={} -addext subjectAltName=DNS:{host} ", &host[..64]);
+        assert!(subject_options(&host).contains(&expected));
+    }
+
+    #[test]
+    fn a_path_stays_one_word() {
+        assert!(encrypted("my keys/a.pem").contains("-in 'my keys/a.pem' "));
+    }
 }
