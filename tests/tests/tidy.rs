@@ -350,6 +350,32 @@ fn a_module_has_a_file_of_its_name() -> Result<()> {
 }
 
 #[test]
+fn product_code_binds_one_thing_at_a_time_and_writes_conditions_as_if() -> Result<()> {
+    let is_product = |path: &str| {
+        !["test", "golden", "examples/", "simulation/", "xtask/"]
+            .iter()
+            .any(|part| path.contains(part))
+    };
+
+    let mut wrong = Vec::new();
+    for (path, text) in files(&["rs"])?.into_iter().filter(|(path, _)| is_product(path)) {
+        let code = without_tests(&text);
+        let dense = code
+            .lines()
+            .map(str::trim)
+            .filter(|line| binds_a_tuple(line) || line.contains(".filter(|_|"));
+        wrong.extend(dense.map(|line| format!("{path}: {line}")));
+    }
+    none(wrong)
+}
+
+/// Whether a line begins `let (a, b) = (x, y)`. A pattern that can fail, such as `(Some(a), None)`, is a condition instead.
+fn binds_a_tuple(line: &str) -> bool {
+    let binding = line.strip_prefix("let (").and_then(|rest| rest.split_once(") = ("));
+    binding.is_some_and(|(pattern, _)| !pattern.contains(|c: char| c.is_uppercase() || c == '['))
+}
+
+#[test]
 fn nothing_is_left_to_be_done_in_the_code() -> Result<()> {
     // Joined here, so that this file does not contain the markers.
     let markers = [["TO", "DO"].concat(), ["FIX", "ME"].concat(), ["XX", "X"].concat()];
