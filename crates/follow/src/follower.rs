@@ -284,7 +284,7 @@ impl Follower {
         if version != self.accepted_version {
             predict_errors(
                 &*point.source,
-                &loading::nothing(),
+                &loading::empty_choice(),
                 &self.target.guarded,
                 &Settings::new(&point.version),
             )

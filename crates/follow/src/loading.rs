@@ -19,7 +19,7 @@ pub(crate) async fn load_new(
     watcher: &dyn Watcher,
 ) -> Result<Vec<String>, FollowError> {
     let step = ledger.mark.step;
-    let mut chosen = nothing();
+    let mut chosen = empty_choice();
     for (name, followed) in &point.followed {
         if ledger
             .owned
@@ -106,7 +106,7 @@ fn beside_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
 }
 
 /// A choice without items, for which the loader does not remark on the other collections of the target.
-pub(crate) fn nothing() -> Chosen {
+pub(crate) fn empty_choice() -> Chosen {
     let mut chosen = Chosen::default();
     chosen.skip_collections();
     chosen

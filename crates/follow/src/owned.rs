@@ -94,7 +94,7 @@ impl Fingerprints {
     }
 
     /// Forgets what is about to change, since an interruption leaves it either way.
-    pub fn doubt(&mut self, wanted: &Fingerprints) {
+    pub fn forget_differing(&mut self, wanted: &Fingerprints) {
         for name in self.differing(wanted) {
             self.0.insert(name, String::new());
         }

@@ -42,17 +42,17 @@ pub(crate) enum Action {
     Nothing,
     Drop,
     /// It stays as it is, and is listed as left out.
-    Keep,
+    KeepOutdated,
     Load,
     ContinueLoad,
     Reload,
     /// The documents are right already.
-    Redefine,
+    OnlyDefinitions,
     /// The records of the oplog are applied to the target's own documents.
     ApplyRecords,
     /// The documents that differ are read from the store.
     CopyDifferences,
-    /// The digests decide between `Redefine` and `Reload`.
+    /// The digests decide between `OnlyDefinitions` and `Reload`.
     Compare,
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn action(facts: Facts<'_>) -> Action {
         (None, Wanted::Defined(_)) => return Action::Load,
         (None, _) => return Action::Nothing,
         (Some(owned), Wanted::Unknown) if !matches!(owned.state, State::Loading(_) | State::Rejected) => {
-            return Action::Keep;
+            return Action::KeepOutdated;
         }
         (Some(_), Wanted::Nothing | Wanted::Unknown) => return Action::Drop,
         (Some(owned), Wanted::Defined(shape)) => (owned, shape),
@@ -74,14 +74,14 @@ pub(crate) fn action(facts: Facts<'_>) -> Action {
         State::Rejected => Action::Nothing,
         State::Kept if shape.form.is_view() => Action::Reload,
         State::Kept => Action::Compare,
-        State::Loaded(step) if step == facts.step || shape.form.is_view() => Action::Redefine,
+        State::Loaded(step) if step == facts.step || shape.form.is_view() => Action::OnlyDefinitions,
         State::Loaded(_) => for_documents(facts),
     }
 }
 
 fn for_documents(facts: Facts<'_>) -> Action {
     match facts.changes {
-        Changes::None => Action::Redefine,
+        Changes::None => Action::OnlyDefinitions,
         // A delta fits only the very document that the source had at the beginning.
         Changes::Records if !facts.is_repeated && !facts.has_rule => Action::ApplyRecords,
         // Differences do not show the order of a capped collection.
@@ -161,7 +161,7 @@ mod tests {
         for (state, expected) in [
             (State::Loading(2), Action::ContinueLoad),
             (State::Loading(1), Action::Reload),
-            (State::Loaded(2), Action::Redefine),
+            (State::Loaded(2), Action::OnlyDefinitions),
             (State::Condemned, Action::Reload),
             (State::Kept, Action::Compare),
             (State::Rejected, Action::Nothing),
@@ -189,7 +189,7 @@ mod tests {
                 wanted: Wanted::Unknown,
                 ..gone
             }),
-            Action::Keep
+            Action::KeepOutdated
         );
     }
 
@@ -224,7 +224,7 @@ mod tests {
         let after = loaded(1, doc! {}, vec![index("kept"), index("new")]).shape.indexes;
 
         let mut between = before.clone();
-        between.doubt(&after);
+        between.forget_differing(&after);
         for end in [before, after] {
             assert_eq!(Vec::from_iter(between.differing(&end)), ["new", "old"]);
         }

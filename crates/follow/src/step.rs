@@ -44,7 +44,7 @@ pub(crate) struct Step<'a> {
     pub to: &'a Point,
     pub number: u64,
     pub is_repeated: bool,
-    /// Such a step also looks for the collections that have not changed.
+    /// Whether a promotion takes it. It then checks that the target still has every collection, changed or not.
     pub is_of_promotion: bool,
 }
 
@@ -166,7 +166,7 @@ impl Step<'_> {
             is_repeated: self.is_repeated || !self.abandoned.is_empty(),
         });
 
-        let is_unchanged = action == Action::Redefine && owned.map(|owned| &owned.shape) == shape;
+        let is_unchanged = action == Action::OnlyDefinitions && owned.map(|owned| &owned.shape) == shape;
         if is_unchanged && !self.is_of_promotion {
             Action::Nothing
         } else {
@@ -235,42 +235,36 @@ impl Step<'_> {
     }
 
     /// Corrects a planned action by what the target has.
-    async fn decide(&self, name: Namespace, mut action: Action, owned: Option<Owned>) -> Result<Decision, FollowError> {
+    async fn decide(&self, name: Namespace, planned: Action, owned: Option<Owned>) -> Result<Decision, FollowError> {
         let Some(mut owned) = owned else {
             self.require_free(&name).await?;
             return Ok(Decision {
                 name,
-                action,
+                action: planned,
                 owned: None,
             });
         };
 
-        if action != Action::Keep {
-            let found = self.target.identify(&name, owned.shape.form).await?;
-            if found.is_some() && matches!(owned.state, State::Loading(_)) && self.target.is_blank(&owned).await? {
-                owned.identity.clone_from(&found);
-            }
-            match found {
-                _ if action == Action::Drop => {}
-                None if owned.shape.form == Form::ViewOnBuckets => {}
-                None => action = Action::Reload,
-                found if found == owned.identity => self.target.bind(&owned),
-                Some(_) => return Err(foreign(&name)),
-            }
-        }
-
-        if action == Action::Compare {
-            action = self.compare(&name).await?;
-            owned.state = State::Loaded(self.number);
-        }
+        self.adopt_unrecorded(&mut owned).await?;
+        let needs_collection = !matches!(planned, Action::KeepOutdated | Action::Drop);
+        let action = if needs_collection && !self.confirm_presence(&owned).await? {
+            Action::Reload
+        } else if planned == Action::Compare {
+            self.compare(&name).await?
+        } else {
+            planned
+        };
 
         match action {
-            Action::Keep => owned.state = State::Kept,
+            Action::KeepOutdated => owned.state = State::Kept,
             Action::Drop | Action::Reload => owned.state = State::Condemned,
             _ => {
+                if planned == Action::Compare {
+                    owned.state = State::Loaded(self.number);
+                }
                 let wanted = &self.to.followed[&name].shape;
-                owned.shape.options.doubt(&wanted.options);
-                owned.shape.indexes.doubt(&wanted.indexes);
+                owned.shape.options.forget_differing(&wanted.options);
+                owned.shape.indexes.forget_differing(&wanted.indexes);
             }
         }
         Ok(Decision {
@@ -280,24 +274,55 @@ impl Step<'_> {
         })
     }
 
+    /// An interrupted load may have created a collection without recording its UUID. It has then written no document yet.
+    async fn adopt_unrecorded(&self, owned: &mut Owned) -> Result<(), FollowError> {
+        if !matches!(owned.state, State::Loading(_)) {
+            return Ok(());
+        }
+
+        let found = self.target.identify(&owned.name, owned.shape.form).await?;
+        if found.is_some() && self.target.is_blank(owned).await? {
+            owned.identity = found;
+        }
+        Ok(())
+    }
+
+    /// Whether the target still has a collection, whose UUID all further commands then name. Fails if another has its name.
+    async fn confirm_presence(&self, owned: &Owned) -> Result<bool, FollowError> {
+        let found = self.target.identify(&owned.name, owned.shape.form).await?;
+        if found.is_none() {
+            // Servers do not list a view on buckets.
+            return Ok(owned.shape.form == Form::ViewOnBuckets);
+        }
+        if found != owned.identity {
+            return Err(foreign(&owned.name));
+        }
+
+        self.target.bind(owned);
+        Ok(true)
+    }
+
+    /// Decides by the digests of a collection in the backup and at the target.
     async fn compare(&self, name: &Namespace) -> Result<Action, FollowError> {
         let Some(data) = self.data(name) else {
             return Ok(Action::Reload);
         };
         self.watcher.doing(&format!("comparing {name} with the backup"));
         let digest = match self.to.measure(data).await {
-            // Every point in time may lack that block, and one collection must not make the whole standby useless.
+            Ok((digest, _)) => digest,
+            // A lost block may be missing at every point in time, and must not make the whole standby useless. An `_id` on two
+            // shards stays an error, since an earlier point in time avoids it.
             Err(FollowError::Backup(why)) if self.is_of_promotion && self.to.require_unique_ids().is_ok() => {
                 tracing::warn!(collection = %name, "the promotion leaves a collection as it is: {why}");
-                return Ok(Action::Keep);
+                return Ok(Action::KeepOutdated);
             }
-            measured => measured?.0,
+            Err(error) => return Err(error),
         };
 
         let collection = self.target.plan_of(&self.to.followed[name].item).data;
         Ok(
             match read_back::compare(&self.target.guarded, &collection, digest).await? {
-                None => Action::Redefine,
+                None => Action::OnlyDefinitions,
                 Some(_) => Action::Reload,
             },
         )
@@ -334,7 +359,7 @@ impl Step<'_> {
         for (name, action) in actions {
             if matches!(
                 action,
-                Action::Redefine | Action::ApplyRecords | Action::CopyDifferences
+                Action::OnlyDefinitions | Action::ApplyRecords | Action::CopyDifferences
             ) {
                 changing.push(self.change_or_condemn(ledger.owned[name].clone(), *action).boxed());
             }
@@ -380,7 +405,7 @@ impl Step<'_> {
         let records = self.to.dataset.records_since(&from.dataset, &data.namespace);
         let writer = Writer::new(self.target, self.to, &wanted.item, data, self.scratch);
         match (action, &records) {
-            (Action::Redefine, _) => Ok(()),
+            (Action::OnlyDefinitions, _) => Ok(()),
             (Action::ApplyRecords, Some(records)) => writer.apply_records(records).await,
             _ => writer.copy_differences(&self.origins()).await,
         }
@@ -417,7 +442,7 @@ impl Step<'_> {
 
     /// Returns the new entries of the collections whose indexes have changed.
     async fn build_indexes(&self, ledger: &Ledger) -> Result<Vec<Owned>, FollowError> {
-        let mut chosen = loading::nothing();
+        let mut chosen = loading::empty_choice();
         let mut changed = Vec::new();
         for (name, wanted) in &self.to.followed {
             let owned = &ledger.owned[name];
