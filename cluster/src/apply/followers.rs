@@ -8,6 +8,7 @@ use headwater_model::{Epoch, Phase, ReplicaSetId, Ts};
 use super::{replica_sets, restores};
 use crate::command::FollowCommand;
 use crate::queries::followers::current;
+use crate::queries::sharding::member_of;
 use crate::records::followers::{Following, Promotion, Standing};
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RejectionKind, Response};
@@ -107,11 +108,19 @@ fn images_before(
         .replica_sets
         .range(ReplicaSetId::all_of(restore.replica_set.deployment()));
     for (set, record) in sets.filter(|(set, _)| following.is_cluster || **set == restore.replica_set) {
+        // A shard that has left its cluster gets no newer image, so a pin would keep its backup for ever.
+        if member_of(state, set).is_some_and(|member| member.removed) {
+            continue;
+        }
+
         let of_snapshots = state
             .snapshots_of(set)
             .filter(|(_, snapshot)| snapshot.checkpoint.is_none_or(|time| time <= point))
             .filter_map(|(_, snapshot)| snapshot.image.as_ref());
-        let of_head = record.images().filter(|_| record.phase == Phase::Complete);
+        let of_head = match record.phase {
+            Phase::Complete => Vec::from_iter(record.images()),
+            _ => Vec::new(),
+        };
         let kept = restore.uses.get(set).into_iter().chain(following.ahead.get(set));
 
         let newest = kept
@@ -119,9 +128,7 @@ fn images_before(
             .chain(of_snapshots)
             .filter(|image| image.at.ts <= point)
             .max_by_key(|image| (image.incarnation, image.at));
-        // A shard that has left its cluster gets no newer image, so a pin would keep its backup for ever.
-        let has_left = crate::queries::sharding::member_of(state, set).is_some_and(|member| member.removed);
-        images.extend(newest.filter(|_| !has_left).map(|image| (set.clone(), image.clone())));
+        images.extend(newest.map(|image| (set.clone(), image.clone())));
     }
     images
 }

@@ -40,7 +40,11 @@ impl Following {
 
     /// Why follower `id` waits for a user, with the choices; `None` unless it is as close to a loss as it can get.
     pub fn pause(&self, id: u64, state: &State, name: &DeploymentName) -> Option<String> {
-        let (_, loss) = self.loss(state, name).filter(|_| self.promotion.is_none())?;
+        if self.promotion.is_some() {
+            return None;
+        }
+
+        let (_, loss) = self.loss(state, name)?;
         let step = Following::step_before_loss(loss.at);
         let is_closest = state.restores.get(&id).is_some_and(|restore| restore.step == step);
         let at = self.at.filter(|at| *at >= loss.at || is_closest)?;

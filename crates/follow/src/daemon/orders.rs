@@ -56,7 +56,7 @@ pub async fn resume(orders: &Orders, id: u64, restore: &Restore, following: &Fol
     let mut losses: BTreeSet<Ts> = open.filter(|at| following.accepted_losses.contains(at)).collect();
 
     let is_following = restore.state == RestoreState::Running && following.promotion.is_none();
-    if let Some((number, loss)) = following.loss(&state, &orders.name).filter(|_| is_following) {
+    if is_following && let Some((number, loss)) = following.loss(&state, &orders.name) {
         if following.pause(id, &state, &orders.name).is_none() {
             return Err(conflict(format!(
                 "follower {id} has not reached the loss after {} yet; wait until it pauses, or accept the loss by releasing hold {number}",

@@ -118,7 +118,7 @@ pub async fn prepare(
 impl Prepared {
     /// The restore that has carried it out already.
     pub fn done_by(&self) -> Option<u64> {
-        self.plan.restore.filter(|_| self.work.is_none())
+        if self.work.is_none() { self.plan.restore } else { None }
     }
 
     /// Records the promotion in the control state of `orders`, and returns the number of its restore.
@@ -217,7 +217,10 @@ fn target_uri(state: &State, name: &DeploymentName, wanted: &PromotionRequest) -
             let candidates = uncancelled.map(|(id, restore, _)| Candidate {
                 id: *id,
                 created_ms: restore.created_ms,
-                promoted_ms: restore.ended_ms.filter(|_| restore.state == RestoreState::Finished),
+                promoted_ms: match restore.state {
+                    RestoreState::Finished => restore.ended_ms,
+                    _ => None,
+                },
             });
             only_one(name, &Vec::from_iter(candidates))?
         }

@@ -24,13 +24,19 @@ pub fn of(state: &State, id: u64, now_ms: i64) -> Option<FollowerView> {
     let name = restore.replica_set.deployment();
 
     let is_running = restore.state == RestoreState::Running;
-    let pause = following.pause(id, state, name).filter(|_| is_running);
+    let mut pause = None;
+    let mut loss = None;
+    if is_running && following.promotion.is_none() {
+        pause = following.pause(id, state, name);
+        loss = following.loss(state, name);
+    }
+
     let is_late = following.lateness_s(now_ms) > Some(USUAL_LATENESS_SECONDS);
     let slow_work = (is_running && is_late).then(|| restore.step.clone());
-    let loss = following
-        .loss(state, name)
-        .filter(|_| is_running && following.promotion.is_none());
-    let aging = following.at.filter(|_| restore.state != RestoreState::Finished);
+    let lag_seconds = match restore.state {
+        RestoreState::Finished => None,
+        _ => following.at.map(|at| age_s(at, now_ms)),
+    };
 
     Some(FollowerView {
         restore: id,
@@ -39,7 +45,7 @@ pub fn of(state: &State, id: u64, now_ms: i64) -> Option<FollowerView> {
         options: stored.request.follow?,
         at: following.at.map(Into::into),
         to: following.to.map(Into::into),
-        lag_seconds: aging.map(|at| age_s(at, now_ms)),
+        lag_seconds,
         held_up_by: restore.error.clone().or(pause).or(slow_work),
         loss: loss.map(|(number, hold)| EarlierLoss {
             hold: number,

@@ -44,8 +44,8 @@ pub(super) async fn choose(
     is_source_lost: bool,
 ) -> Result<Point, RequestError> {
     let is_latest = request.at == At::Latest;
-    let fixed = following.at.filter(|_| phase == Phase::Completing);
-    if let Some(at) = fixed.filter(|_| is_latest) {
+    let fixed = if phase == Phase::Completing { following.at } else { None };
+    if is_latest && let Some(at) = fixed {
         let doubt = "this finishes an interrupted promotion, whose point in time can no longer change";
         return Ok(Point {
             at,
