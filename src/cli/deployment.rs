@@ -217,7 +217,7 @@ impl Deployment {
                 yes,
             } => {
                 let filter = filter.into_filter().or(ns_all.then(NamespaceFilter::default));
-                // A variable that is set for all commands must not change the source along with the filter.
+                // HEADWATER_SOURCE_URI may be set for all commands, and must not change the source along with the filter.
                 let changes_source = filter.is_none() || source.is_on_command_line() || new_source;
                 let change = if changes_source {
                     Some(ChangeSource {

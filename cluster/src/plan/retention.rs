@@ -214,7 +214,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     };
 
     let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
-    let today_ms = backup.retention_now_ms(now_ms);
+    let retention_now_ms = backup.retention_now_ms(now_ms);
     let of_present = |snapshot: &Snapshot| {
         let image = snapshot.image.as_ref();
         image.is_some_and(|image| image.incarnation == record.incarnation)
@@ -224,16 +224,15 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     // A hold on a point in time of this incarnation needs its oplog.
     let is_held = state.binding_holds(set.deployment()).any(|hold| {
         let kept = hold.retained_period();
-        let mut images = state.stored_snapshots(set);
-        i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms
-            && images.any(|(_, snapshot)| {
-                let image = snapshot.image.as_ref();
-                image.is_some_and(|image| image.incarnation == incarnation && image.at.ts <= hold.at)
-            })
+        let mut images = state
+            .stored_snapshots(set)
+            .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        let reaches_held_period = i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms;
+        reaches_held_period && images.any(|image| image.incarnation == incarnation && image.at.ts <= hold.at)
     });
 
     let is_superseded = incarnation < record.incarnation && record.phase == Phase::Complete && has_snapshot;
-    let is_before_window = i64::from(tip.ts.seconds()) * 1000 < today_ms.saturating_sub(window_ms);
+    let is_before_window = i64::from(tip.ts.seconds()) * 1000 < retention_now_ms.saturating_sub(window_ms);
     let is_copied = copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip);
     let is_in_use = used(state, set).any(|image| image.incarnation == incarnation);
     is_superseded && is_before_window && is_copied && !is_held && !is_in_use
@@ -244,8 +243,8 @@ pub fn oplog_floor(state: &State, set: &ReplicaSetId, incarnation: Incarnation) 
     state.oplog_starts.get(&(set.clone(), incarnation)).copied()
 }
 
-/// Oplog of an incarnation that was removed although earlier oplog is still there, by its begin: entries after the
-/// first position and up to the second are gone, or are being deleted.
+/// Oplog of an incarnation that was removed although earlier oplog is still there, oldest first. For each
+/// `(after, until)`, the entries after `after` and up to `until` are gone, or are being deleted.
 pub fn oplog_gaps<'a>(
     state: &'a State,
     set: &ReplicaSetId,

@@ -87,7 +87,7 @@ impl Catalog {
         }
 
         let same = |(new, old): (&CatalogEntry, &CatalogEntry)| {
-            new == old || without_head_image(new).is_some_and(|new| Some(new) == without_head_image(old))
+            new == old || without_recovery_image(new).is_some_and(|new| Some(new) == without_recovery_image(old))
         };
         if self.pieces.len() == older.pieces.len() && self.pieces.iter().zip(&older.pieces).all(same) {
             Change::RecoveryImages
@@ -220,7 +220,7 @@ pub fn pieces_of(state: &State, name: &DeploymentName) -> Vec<CatalogEntry> {
     own.map(|piece| rename_to_directory(state, piece)).collect()
 }
 
-/// The pieces of the trash. They have their whole delay, so that the catalog does not change as time passes.
+/// The pieces of the trash. Each has its full delay, not the time left, so that the catalog does not change as time passes.
 fn trash_pieces(state: &State) -> Vec<CatalogEntry> {
     let mut pieces = Vec::new();
     for (id, entry) in &state.trash {
@@ -333,8 +333,8 @@ impl Directories {
         self.trashed.get(directory).map(|(id, _)| *id)
     }
 
-    /// Turns the pieces of a catalog into those that a new cluster takes. The deployments of the trash come first, and are
-    /// moved there by their entries. That frees their names for the others.
+    /// Turns the pieces of a catalog into those that a new cluster takes. The deployments of the trash come first, then the
+    /// `Trash` entries that move them into the trash. That frees their names for the others.
     pub fn arrange(&self, pieces: impl IntoIterator<Item = CatalogEntry>) -> Vec<CatalogEntry> {
         let mut trashed = Vec::new();
         let mut entries = Vec::new();
@@ -361,7 +361,7 @@ fn condemned_pieces<'a>(set: &'a ReplicaSetId, grooming: &'a Grooming) -> impl I
     })
 }
 
-fn without_head_image(piece: &CatalogEntry) -> Option<(&ReplicaSetId, ReplicaSet)> {
+fn without_recovery_image(piece: &CatalogEntry) -> Option<(&ReplicaSetId, ReplicaSet)> {
     match piece {
         CatalogEntry::ReplicaSet { set, record } => {
             let record = ReplicaSet {

@@ -106,6 +106,7 @@ impl Past {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
 
         // Note which runs have ended before the backup catches up: the plan will see all their writes.
+        // Only a run without an outcome has an age.
         let earlier_runs = self.runs(name);
         let mut ended: BTreeSet<RunId> = earlier_runs
             .iter()
@@ -127,6 +128,7 @@ impl Past {
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
 
+        // Read the runs again, since more may have begun during the wait.
         intent.runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
         let end = intent.selector.bounds().map(|[_, until]| At::Position(until.into()));
         let until = request.selection.until.or(end).unwrap_or(At::Latest);
@@ -165,6 +167,7 @@ impl Past {
             .filter(|(run, age)| has_died(*age, last_write(run), plan.end));
         ended.extend(dead.map(|(run, _)| run.id));
         let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
+        // Each call reads the runs anew, to see a rival that begins later.
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
             .await?;
@@ -186,7 +189,9 @@ fn summary(view: &UndoView) -> String {
 
 /// Whether a run without an outcome has lost its daemon, so that it is no rival of another one. The backup ends at `end`.
 fn has_died(age_seconds: Option<u64>, last_write: Ts, end: Ts) -> bool {
-    age_seconds > Some(SILENT_SECONDS) && u64::from(end.seconds().saturating_sub(last_write.seconds())) > SILENT_SECONDS
+    let is_old = age_seconds.is_some_and(|age| age > SILENT_SECONDS);
+    let seconds_since_write = u64::from(end.seconds().saturating_sub(last_write.seconds()));
+    is_old && seconds_since_write > SILENT_SECONDS
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Second copies. A copy is an ordinary store with its own claim, keys and catalog, so `--store` and a recovery need nothing
-//! else. Snapshots are copied and objects are not: every block and slice is verified on its way, and no deletion is passed on.
+//! else. It is no mirror of objects: each snapshot is read, verified and written anew, and no deletion is passed on.
 //!
 //! Write order: data key → packs → image → oplog → catalog → record in the control state, which lets the first store go on.
 //!
@@ -68,7 +68,8 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// What the leader needs a worker for: each copy, or `None` if it has none although the cluster has.
+    /// The target of each worker that the leader needs. If its settings name no copy but the control state does, one worker
+    /// without a target keeps those records up to date.
     pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
         if ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
             vec![None]
@@ -87,7 +88,7 @@ impl Copier {
         }
     }
 
-    /// Makes the records follow the settings. Returns whether the record of this worker's copy is of its store.
+    /// Makes the records follow the settings. Returns whether the record of this worker's copy matches its settings.
     async fn configure(&self) -> Result<bool, StoreError> {
         let ctx = &self.ctx;
         let state = self.ctx.control.state();
@@ -131,7 +132,8 @@ impl Copier {
         }
 
         if matches!(self.job, MaybeDone::Gone) {
-            self.job = writer.round(true).await?.map_or(MaybeDone::Gone, maybe_done);
+            let may_start_job = true;
+            self.job = writer.round(may_start_job).await?.map_or(MaybeDone::Gone, maybe_done);
             return Ok(());
         }
         // Drive the running job during the round. If it ends first, its result waits in `self.job` for the next round.
@@ -142,12 +144,12 @@ impl Copier {
     }
 
     /// Runs a round, records whether it has failed, and gives the pause after it to the job.
-    async fn tend(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
+    async fn run_round_and_report(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
         let error = self.round(target).await.err();
         // After any other error the job goes on, so that a network fault does not restart hours of work.
-        if matches!(&error, Some(StoreError::Fenced { .. }))
-            || matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM)
-        {
+        let is_fenced = matches!(&error, Some(StoreError::Fenced { .. }));
+        let is_claim_error = matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM);
+        if is_fenced || is_claim_error {
             self.writer = None;
             self.job = MaybeDone::Gone;
         }
@@ -193,7 +195,7 @@ impl Work for Copier {
         }
 
         let next = match (self.configure().await, self.target.clone()) {
-            (Ok(true), Some(target)) => self.tend(&target).await,
+            (Ok(true), Some(target)) => self.run_round_and_report(&target).await,
             (configured, _) => configured.map(|_| NextStep::After(PAUSE)),
         };
         // No failure of a copy may end the daemon.

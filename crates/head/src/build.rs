@@ -172,13 +172,17 @@ impl Builder {
 
         // A range ends with the subtree at which the running sum of bytes passes the next equal share of the total.
         let total = subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>();
-        let mut before = 0;
+        // Dividing by more than the total keeps the last byte in the last range, and avoids a division by zero.
         let range_at = |bytes: u64| bytes * limits::MERGED_RANGES as u64 / (total + 1);
-        let ends_range = |(_, bytes): &&(Bytes, u64)| {
-            before += bytes;
-            range_at(before - bytes) < range_at(before)
-        };
-        let mut bounds = Vec::from_iter(subtrees.iter().filter(ends_range).map(|(last, _)| last));
+        let mut bounds = Vec::new();
+        let mut bytes_before = 0;
+        for (last_key, bytes) in &subtrees {
+            let bytes_after = bytes_before + *bytes;
+            if range_at(bytes_before) < range_at(bytes_after) {
+                bounds.push(last_key);
+            }
+            bytes_before = bytes_after;
+        }
         bounds.dedup();
 
         let bound = |n: usize| bounds.get(n).copied().cloned();
@@ -216,13 +220,14 @@ impl Builder {
         for roots in &mut groups {
             let mut at = 0;
             while let Some(adjacent) = next_merge(roots.len(), at) {
-                let merged = self.concatenate(&[roots[adjacent.clone()].to_vec()], &range).await?;
+                let merged = self.merge_groups(&[roots[adjacent.clone()].to_vec()], &range).await?;
                 at = adjacent.start + 1;
+                // The result replaces its inputs. It is `None` if they have no key in the range.
                 roots.splice(adjacent, merged);
             }
         }
 
-        let root = self.concatenate(&groups, &range).await?;
+        let root = self.merge_groups(&groups, &range).await?;
         Ok(SortedRun {
             root,
             first,
@@ -231,7 +236,7 @@ impl Builder {
     }
 
     /// One tree of these groups of runs; all keys of a group are below those of the next.
-    async fn concatenate(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
+    async fn merge_groups(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
         if let ([group], KeyRange { start: None, end: None }) = (groups, range)
             && let [only] = &group[..]
         {
@@ -282,8 +287,8 @@ impl Builder {
     }
 }
 
-/// Which of so many runs to merge next, if those before `at` were merged in this pass. It takes no more than it must for the
-/// rest to fit into one merge, since each of them is stored once more.
+/// The indexes of the runs to merge next, if those before `at` were merged in this pass. A merge writes its runs again, so this
+/// takes only as many as are needed for the rest to fit into one final merge.
 fn next_merge(runs: usize, at: usize) -> Option<std::ops::Range<usize>> {
     if runs <= limits::MERGE_FAN_IN {
         return None;

@@ -1,4 +1,4 @@
-//! The way to the target of a restore in an environment without sockets, where MongoDB's driver cannot run.
+//! The way to the target of a restore in a simulation, which has no sockets and where MongoDB's driver cannot run.
 
 use std::fmt::Debug;
 use std::io;

@@ -17,14 +17,14 @@ pub const EMPTIED: &str = "the store has lost the objects of this cluster: check
 /// The conditions that the store causes. `emptied`: since when it has neither this cluster's claim nor its catalogs.
 pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
     let now_ms = ctx.now_ms();
-    let ago_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
+    let began_at_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
 
     let problem = ctx.store_health.problem().map(|(span, problem)| {
         let (state, reason) = describe(problem, ctx.control.state().level);
-        Problem::general(state, ago_ms(span), reason)
+        Problem::general(state, began_at_ms(span), reason)
     });
     let emptied =
-        emptied.map(|since| Problem::general(BackupState::Damaged, ago_ms(since.elapsed()), EMPTIED.to_owned()));
+        emptied.map(|since| Problem::general(BackupState::Damaged, began_at_ms(since.elapsed()), EMPTIED.to_owned()));
     problem.into_iter().chain(emptied).collect()
 }
 

@@ -110,20 +110,21 @@ pub(crate) struct CallBody {
 }
 
 /// Reads a call of another daemon. The largest ones contain a frame, or the whole control state.
+/// The size limit depends on the sender and on `kind`, the code of the type of call.
 pub(crate) async fn call(
     req: &HttpRequest,
     payload: web::Payload,
     kind: u8,
-    callers: &BodyBudget,
+    budget: &BodyBudget,
 ) -> Result<CallBody, ApiError> {
     let from = req.peer_addr().map(|from| from.ip());
     let declared = content_length(req);
-    let limit = callers.limit(from, kind);
+    let limit = budget.limit(from, kind);
     check_length(declared, limit)?;
 
     let max_bytes = declared.map_or(limit, |len| len as usize);
     let reading = async {
-        let permit = callers.reserve(from, max_bytes).await?;
+        let permit = budget.reserve(from, max_bytes).await?;
         let bytes = collect(payload, declared, max_bytes).await?;
         Ok(CallBody { bytes, permit })
     };
@@ -132,7 +133,7 @@ pub(crate) async fn call(
         .map_err(|_| ApiError::too_slow())?
 }
 
-/// Reads JSON.
+/// Reads JSON. Misplaced secrets are removed from the request of an agent; any other request with them is rejected.
 pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
     let may_have_rules = req
         .match_pattern()

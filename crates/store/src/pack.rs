@@ -119,7 +119,7 @@ pub struct PackStore {
     loading: tokio::sync::Mutex<()>,
     /// Read-locked while [`PackStore::put_packed`] writes a pack. The state does not track the sequence number of such a pack, so
     /// [`PackStore::save_listing`] takes the write lock to wait for it.
-    writing_alone: tokio::sync::RwLock<()>,
+    untracked_writes: tokio::sync::RwLock<()>,
 }
 
 impl PackStore {
@@ -136,7 +136,7 @@ impl PackStore {
         Self::open_as(objects, host, prefix, Some(epoch), None, &BTreeSet::new(), settings).await
     }
 
-    /// Like [`PackStore::open`] under the epoch of `fence`, for a repository that can move from one daemon to another.
+    /// Like [`PackStore::open`] under the epoch of `fence`, for a replica set that can move from one daemon to another.
     /// Blocks in `condemned` packs count as absent: a former owner may delete these packs at any moment.
     pub async fn open_fenced(
         objects: Arc<dyn Objects>,
@@ -210,7 +210,7 @@ impl PackStore {
             settings,
             in_flight: tokio::sync::Mutex::default(),
             loading: tokio::sync::Mutex::default(),
-            writing_alone: tokio::sync::RwLock::default(),
+            untracked_writes: tokio::sync::RwLock::default(),
         })
     }
 
@@ -246,7 +246,7 @@ impl PackStore {
         }
 
         let before = {
-            let _none_is_written = self.writing_alone.write().await;
+            let _none_is_written = self.untracked_writes.write().await;
             layout::packs::stem(epoch, self.inner.state().first_unwritten_sequence())
         };
         let mut packs = self.packs().await?;
@@ -258,12 +258,13 @@ impl PackStore {
         Ok(())
     }
 
-    /// Reads a block from its pack, which may be one that a user has undeleted.
+    /// Reads a block. If it is not found, this looks for packs that the index lacks, such as one that a user has undeleted.
     async fn read(&self, id: BlockId) -> Result<Bytes, StoreError> {
-        // Another read may load all packs while this one fails.
+        // Ask before reading: a concurrent read may load the missing packs meanwhile, and this one must still try again.
         let mut may_lack_packs = self.may_lack_packs();
         let mut read = verify::read(&self.inner, id).await;
-        if self.inner.epoch.is_none() && matches!(read, Err(StoreError::NotFound(_))) {
+        let is_read_only = self.inner.epoch.is_none();
+        if is_read_only && matches!(read, Err(StoreError::NotFound(_))) {
             read = self.read_moved(id).await;
             may_lack_packs = true;
         }
@@ -362,7 +363,7 @@ impl PackStore {
         });
 
         if !blocks.is_empty() {
-            let _writing = self.writing_alone.read().await;
+            let _writing = self.untracked_writes.read().await;
             write::write_alone(&self.inner, blocks).await?;
         }
         self.inner.check_fence().await
@@ -390,7 +391,7 @@ impl PackStore {
         in_flight.push(self.host.spawn_watched(write));
 
         // The outcome of a write does not matter here: a pack that it did not store is still closed, and the next flush
-        // retries it.
+        // retries it. So the first loop only discards the writes that have ended.
         while let Some(Some(_)) = in_flight.next().now_or_never() {}
         while in_flight.len() >= self.settings.packs_in_flight.max(1) {
             in_flight.next().await;
@@ -480,6 +481,7 @@ impl Blocks for PackStore {
         Box::pin(self.host.spawn(read).map(Result::unwrap_or_default))
     }
 
+    /// Also marks the block as alive for a running groom.
     fn contains(&self, id: BlockId) -> bool {
         self.inner.state().contains(&id)
     }

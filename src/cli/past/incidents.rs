@@ -33,7 +33,7 @@ pub(super) fn label(number: usize, incident: &Incident) -> String {
     }
 }
 
-/// Whether an incident destroys no data, so that it gets a line in a list instead of a paragraph.
+/// Whether an incident is a small change or an addition without a selection to undo. It gets a line instead of a paragraph.
 pub(super) fn is_lesser(incident: &Incident) -> bool {
     incident.harm != Harm::Destruction && incident.selection.is_none()
 }

@@ -9,7 +9,7 @@ use headwater_model::{Optime, Ts};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::frame::{self, FrameKind};
 
-use super::versions::{BARRIER_MS, compatibility};
+use super::versions::{BARRIER_TIMEOUT_MS, compatibility};
 use super::{catalog, listing};
 use crate::context::{StreamContext, StreamError};
 use crate::source::hello::optime;
@@ -20,7 +20,7 @@ use crate::source::{Member, SourceError};
 async fn oldest_open_transaction(node: &Member, after: Ts) -> Result<Option<Optime>, SourceError> {
     let find = doc! {
         "find": "transactions", "filter": { "state": { "$in": ["prepared", "inProgress"] } },
-        "sort": { "startOpTime": 1 }, "limit": 1, "singleBatch": true, "maxTimeMS": BARRIER_MS,
+        "sort": { "startOpTime": 1 }, "limit": 1, "singleBatch": true, "maxTimeMS": BARRIER_TIMEOUT_MS,
         "readConcern": { "level": "local", "afterClusterTime": bson::Timestamp::from(after) },
     };
     let batch = node.single_batch("config", find).await?;

@@ -1,7 +1,11 @@
-//! Reads the documents of one part, from any position, and splits them into pieces. It recovers from every error but a drop.
+//! Reads the documents of one part, from any position, and splits them into pieces.
 //!
-//! An attempt counts as progress only if it gets further than all before it. Without progress, the next ones use another member
-//! or another shape of the query, and then the status names the collection.
+//! `read_with_retries` makes attempts until the part is read. An attempt counts as progress only if it gets further than all
+//! before it. After a failed one, `recover` decides *where and how* to read on, and `Retries` decides *when and from which
+//! member*. As failures without progress add up, another member is read, then the status names the collection, and at last the
+//! stream is opened again, unless the source still answers. An overloaded server only causes longer pauses and that status.
+//!
+//! Reading also ends if the collection is dropped, if the check for a drop fails, or if a privilege is missing.
 //!
 //! A part continues after its last `_id` or resume token. A token is valid only for the server process that issued it. With
 //! another process, a whole collection *starts over*, and a stretch is *abandoned*; `plan.rs` explains both.
@@ -48,14 +52,16 @@ const BATCH_MIN_DOCUMENTS: u64 = 16;
 const OTHER_MEMBER_AFTER: u32 = 3;
 /// After so many attempts the status names the collection: two members have failed, or one for some seconds.
 const STALLED_AFTER: u32 = 6;
-/// After more attempts than these without an answer of the source, the stream is opened again.
-const REOPEN_AFTER: u32 = 8;
-/// How often a part may reset its record of progress when it begins again after the loss of its server. Servers do restart, but
-/// a document that crashes each of them must not keep a scan going round for ever.
+/// After so many attempts the stream is opened again, if the source has not answered the last one.
+const REOPEN_AFTER: u32 = 9;
+/// How often documents that are read again after the loss of a server count as progress. Servers do restart, but a document
+/// that crashes each of them must not keep a scan going round for ever.
 const FRESH_STARTS: u32 = 2;
+/// A `limit` that changes the shape of a command, but not its result.
+const UNREACHABLE_LIMIT: i64 = i64::MAX / 2;
 /// A longer `_id` is not used as a position, because the size of a slice's header is limited.
 const POSITION_MAX_BYTES: usize = 64 << 10;
-/// The first series with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
+/// The first release with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
 const START_AT_SINCE: (u32, u32) = (8, 0);
 
 /// Reads until the end of the part, or of its collection.
@@ -66,9 +72,9 @@ pub async fn run(
     slot: &ScanSlot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
-    let part_id = Some((job.part.collection, job.part.part));
+    let stall_key = Some((job.part.collection, job.part.part));
     let outcome = read_with_retries(ctx, scan_node, job, slot, out).await?;
-    ctx.status.stalls.progress(part_id);
+    ctx.status.stalls.progress(stall_key);
     Ok(outcome)
 }
 
@@ -83,6 +89,7 @@ async fn read_with_retries(
     let mut reader = Reader::new(job, piece_bytes, out);
     reader.has_start_at = major_minor(&ctx.server_version) >= START_AT_SINCE;
 
+    // The agent may not read some collections of views or versions. The job then brings their documents along.
     if let Some(rebuilt) = reader.job.rebuilt.take() {
         for document in rebuilt {
             reader.send(Piece::of([document]), false).await;
@@ -91,66 +98,128 @@ async fn read_with_retries(
         return Ok(Outcome::Complete);
     }
 
-    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-    let mut overload = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+    let mut retries = Retries::new();
     loop {
-        let (node, error) = match scan_node.get().await {
-            Ok(node) => match reader.read(ctx, scan_node, &node).await {
+        let (member, error) = match scan_node.get().await {
+            Ok(member) => match reader.read(ctx, scan_node, &member).await {
                 Ok(()) => {
                     reader.finish().await;
-                    let was_abandoned = reader.job.part.position == ScanPosition::Abandoned;
-                    if reader.position == ScanPosition::Abandoned && !was_abandoned {
-                        return Ok(Outcome::Abandoned);
-                    }
-                    return Ok(Outcome::Complete);
+                    return Ok(reader.outcome());
                 }
-                Err(error) => (Some(node), error),
+                Err(error) => (Some(member), error),
             },
             Err(error) => (None, error),
         };
 
-        reader.has_lost_server = error.is_server_gone();
-        if std::mem::take(&mut reader.has_advanced) {
-            backoff.reset();
-            overload.reset();
+        reader.progress.has_lost_server = error.is_server_gone();
+        if reader.progress.has_advanced {
+            reader.progress.has_advanced = false;
+            retries.reset();
         }
 
-        if backoff.failures().max(overload.failures()) + 1 >= STALLED_AFTER {
+        if retries.is_stalled() {
             ctx.status
                 .stalls
-                .record(reader.part_id(), stalls::problem(&reader.job.name, &error));
+                .record(reader.stall_key(), stalls::problem(&reader.job.name, &error));
             // This may last for ever, and must not keep other collections and sources from their scans.
             slot.give_way().await;
         }
 
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.
-            let wait = overload.after_failure(ctx.host.entropy.number());
+            let wait = retries.overloads.after_failure(ctx.host.entropy.number());
             tracing::warn!(collection = %reader.job.name, "the scan pauses for {} s: {error}", wait.as_secs());
             tokio::time::sleep(wait).await;
             continue;
         }
-
-        if let Some(node) = &node
-            && let Some(end) = recover(ctx, scan_node, &mut reader, node, &error).await?
+        if let Some(member) = &member
+            && let Some(outcome) = recover(ctx, scan_node, &mut reader, member, &error).await?
         {
-            return Ok(end);
+            return Ok(outcome);
         }
 
-        let wait = backoff.after_failure(ctx.host.entropy.number());
-        // A source that answers is not helped by a new stream, and the tail must go on meanwhile.
-        if backoff.failures() > REOPEN_AFTER && !matches!(error, SourceError::Server { .. }) {
+        let wait = retries.errors.after_failure(ctx.host.entropy.number());
+        if retries.needs_new_stream(&error) {
             return Err(error.into());
         }
-        // Query settings hold for every member, so another one would reject the command too.
-        if let Some(node) = node
-            && backoff.failures() >= OTHER_MEMBER_AFTER
-            && !error.is_rejected_by_query_settings()
+        if let Some(member) = member
+            && retries.needs_other_member(&error)
         {
-            scan_node.avoid(&node).await;
+            scan_node.avoid(&member).await;
         }
         tracing::warn!(collection = %reader.job.name, part = reader.job.part.part, "the scan was interrupted: {error}");
         tokio::time::sleep(wait).await;
+    }
+}
+
+/// Counts the failed attempts since the last progress, and says what follows from their number.
+struct Retries {
+    /// The attempts that an overloaded server rejected.
+    overloads: Backoff,
+    /// All other failed attempts.
+    errors: Backoff,
+}
+
+impl Retries {
+    fn new() -> Self {
+        Retries {
+            overloads: Backoff::new(Duration::from_secs(1), Duration::from_secs(60)),
+            errors: Backoff::new(Duration::from_millis(100), Duration::from_secs(5)),
+        }
+    }
+
+    fn reset(&mut self) {
+        self.errors.reset();
+        self.overloads.reset();
+    }
+
+    /// Whether the status should name the collection. This is asked before the present failure is counted.
+    fn is_stalled(&self) -> bool {
+        let earlier_failures = self.errors.failures().max(self.overloads.failures());
+        earlier_failures + 1 >= STALLED_AFTER
+    }
+
+    /// A source that answers is not helped by a new stream, and the tail must go on meanwhile.
+    fn needs_new_stream(&self, error: &SourceError) -> bool {
+        self.errors.failures() >= REOPEN_AFTER && !matches!(error, SourceError::Server { .. })
+    }
+
+    /// Query settings hold for every member, so another one would reject the command too.
+    fn needs_other_member(&self, error: &SourceError) -> bool {
+        self.errors.failures() >= OTHER_MEMBER_AFTER && !error.is_rejected_by_query_settings()
+    }
+}
+
+/// Tells whether attempts get further. It affects only the retries and the status, not the position.
+#[derive(Default)]
+struct Progress {
+    /// The highest count of documents that an attempt has reached.
+    furthest: u64,
+    /// Whether the present attempt has raised `furthest`.
+    has_advanced: bool,
+    /// Whether the last attempt lost its server.
+    has_lost_server: bool,
+    /// How often the loss of a server has reset `furthest`.
+    fresh_starts: u32,
+}
+
+impl Progress {
+    /// Records how many documents of the part are read. Returns whether that is progress.
+    fn record(&mut self, documents: u64) -> bool {
+        if documents <= self.furthest {
+            return false;
+        }
+        self.furthest = documents;
+        self.has_advanced = true;
+        true
+    }
+
+    /// Notes that the part starts over with another server process; see [`FRESH_STARTS`].
+    fn note_new_process(&mut self) {
+        if self.has_lost_server && self.fresh_starts < FRESH_STARTS {
+            self.furthest = 0;
+            self.fresh_starts += 1;
+        }
     }
 }
 
@@ -159,39 +228,44 @@ async fn recover(
     ctx: &StreamContext,
     scan_node: &ScanNode,
     reader: &mut Reader,
-    node: &Member,
+    member: &Member,
     error: &SourceError,
 ) -> Result<Option<Outcome>, StreamError> {
     // A member may have an older version than the one that was asked when the stream was opened.
-    if error.is_unknown_option() && std::mem::take(&mut reader.has_start_at) {
+    if error.is_unknown_option() && reader.has_start_at {
+        reader.has_start_at = false;
         return Ok(None);
     }
 
-    match error {
-        _ if error.is_dropped() => return Ok(Some(Outcome::Dropped)),
+    if error.is_dropped() {
+        return Ok(Some(Outcome::Dropped));
+    }
+
+    if error.is_plan_killed() {
         // The collection was renamed or dropped: find out which.
-        _ if error.is_plan_killed() => {
-            if !listing::exists(node, &reader.job.db, reader.job.part.collection).await? {
-                return Ok(Some(Outcome::Dropped));
-            }
+        if !listing::exists(member, &reader.job.db, reader.job.part.collection).await? {
+            return Ok(Some(Outcome::Dropped));
         }
-        // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
-        _ if error.is_position_lost() && reader.job.part.stretches().is_some() && reader.position == reader.start() => {
+    } else if error.is_position_lost() {
+        let is_stretch = reader.job.part.stretches().is_some();
+        if is_stretch && reader.position == reader.start_position() {
+            // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
             reader.abandon("the document before one of its parts was deleted");
+        } else {
+            reader.start_over(ctx);
         }
-        // The position to continue from is gone.
-        _ if error.is_position_lost() => reader.start_over(ctx),
-        // Query settings reject the shape of the command.
-        _ if error.is_rejected_by_query_settings() => reader.has_other_shape = !reader.has_other_shape,
-        _ if error.is_unauthorized() => {
-            if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) {
-                reader.finish().await;
-                return Ok(Some(Outcome::Complete));
-            }
-            let what = format!("read collection {}", reader.job.name);
-            return Err(StreamError::Fault(privileges::missing(&what, node).await));
+    } else if error.is_rejected_by_query_settings() {
+        reader.has_other_shape = !reader.has_other_shape;
+    } else if error.is_unauthorized() {
+        // A collection that is private to servers is never restored, so the backup can do without it.
+        if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) {
+            reader.finish().await;
+            return Ok(Some(Outcome::Complete));
         }
-        _ => scan_node.failed(node).await,
+        let what = format!("read collection {}", reader.job.name);
+        return Err(StreamError::Fault(privileges::missing(&what, member).await));
+    } else {
+        scan_node.failed(member).await;
     }
     Ok(None)
 }
@@ -206,14 +280,7 @@ struct Reader {
     has_other_shape: bool,
     /// What was read since the beginning of the part.
     counted: DocumentCount,
-    /// The most documents that `counted` ever had.
-    furthest: u64,
-    /// Whether the last attempt lost its server.
-    has_lost_server: bool,
-    /// How often the loss of a server has reset `furthest`.
-    fresh_starts: u32,
-    /// Whether the present attempt has raised `furthest`.
-    has_advanced: bool,
+    progress: Progress,
     piece_bytes: usize,
     out: mpsc::Sender<ScannedRun>,
 }
@@ -226,10 +293,10 @@ impl Reader {
             position,
             has_start_at: false,
             has_other_shape: false,
-            has_lost_server: false,
-            fresh_starts: 0,
-            has_advanced: false,
-            furthest: counted.documents,
+            progress: Progress {
+                furthest: counted.documents,
+                ..Progress::default()
+            },
             counted,
             piece_bytes,
             out,
@@ -237,20 +304,20 @@ impl Reader {
         }
     }
 
-    /// Makes the quick scan, if one is due, and returns whether it has read everything. It does not raise `furthest`, since no
-    /// attempt can continue where it ended.
+    /// Makes the quick scan (a first attempt without resume tokens), if one is due, and returns whether it has read everything.
+    /// It does not count as progress, since no attempt can continue where it ended.
     async fn read_quickly(
         &mut self,
         ctx: &StreamContext,
         scan_node: &ScanNode,
-        node: &Member,
+        member: &Member,
     ) -> Result<bool, SourceError> {
         let Some(quick) = self.job.quick.take() else {
             return Ok(false);
         };
 
         let began = Instant::now();
-        let mut batches = node
+        let mut batches = member
             .stored_batches(&self.job.db, self.command(false), &ctx.server_version)
             .await?;
         while !quick.is_too_slow(began.elapsed(), self.counted.bytes) {
@@ -271,12 +338,12 @@ impl Reader {
     }
 
     /// Makes one attempt to read the rest of the part from this server.
-    async fn read(&mut self, ctx: &StreamContext, scan_node: &ScanNode, node: &Member) -> Result<(), SourceError> {
-        if self.job.has_resume_tokens && self.read_quickly(ctx, scan_node, node).await? {
+    async fn read(&mut self, ctx: &StreamContext, scan_node: &ScanNode, member: &Member) -> Result<(), SourceError> {
+        if self.job.has_resume_tokens && self.read_quickly(ctx, scan_node, member).await? {
             return Ok(());
         }
 
-        let process = self.process(node).await?;
+        let process = self.process_id(member).await?;
         if self.is_at_end() {
             return Ok(());
         }
@@ -299,16 +366,13 @@ impl Reader {
                 "reading the collection again from the start: its server changed or was restarted"
             );
             self.start_over(ctx);
-            if self.has_lost_server && self.fresh_starts < FRESH_STARTS {
-                self.furthest = 0;
-                self.fresh_starts += 1;
-            }
-        } else if self.position == self.start() {
+            self.progress.note_new_process();
+        } else if self.position == self.start_position() {
             // An earlier attempt may have read documents without getting a position. They must not be counted twice.
             self.start_over(ctx);
         }
 
-        let mut batches = node
+        let mut batches = member
             .stored_batches(
                 &self.job.db,
                 self.command(self.job.has_resume_tokens),
@@ -316,8 +380,8 @@ impl Reader {
             )
             .await?;
         // If the process is the same before and after, the cursor belongs to it.
-        if self.process(node).await? != process {
-            return Err(SourceError::Lost(format!("{} was restarted", node.address())));
+        if self.process_id(member).await? != process {
+            return Err(SourceError::Lost(format!("{} was restarted", member.address())));
         }
 
         while !self.is_at_end() {
@@ -330,17 +394,26 @@ impl Reader {
 
             self.take_batch(&batch, process.as_deref()).await?;
             drop(batch);
-            if self.counted.documents > self.furthest {
-                self.furthest = self.counted.documents;
-                self.has_advanced = true;
-                ctx.status.stalls.progress(self.part_id());
+            if self.progress.record(self.counted.documents) {
+                ctx.status.stalls.progress(self.stall_key());
             }
             scan_node.pause(took, bytes).await;
         }
         Ok(())
     }
 
-    fn start(&self) -> ScanPosition {
+    /// The outcome after a successful attempt. `Abandoned` reports that the collection has more parts now. A stretch that began
+    /// as abandoned adds none: it only had to send its end.
+    fn outcome(&self) -> Outcome {
+        let was_abandoned = self.job.part.position == ScanPosition::Abandoned;
+        if self.position == ScanPosition::Abandoned && !was_abandoned {
+            Outcome::Abandoned
+        } else {
+            Outcome::Complete
+        }
+    }
+
+    fn start_position(&self) -> ScanPosition {
         self.job.part.method.start(self.job.part.part)
     }
 
@@ -354,14 +427,14 @@ impl Reader {
         self.position = ScanPosition::Abandoned;
     }
 
-    fn part_id(&self) -> stalls::ScanPart {
+    fn stall_key(&self) -> stalls::ScanPart {
         Some((self.job.part.collection, self.job.part.part))
     }
 
     /// The id of the server process, if resume tokens are used.
-    async fn process(&self, node: &Member) -> Result<Option<String>, SourceError> {
+    async fn process_id(&self, member: &Member) -> Result<Option<String>, SourceError> {
         if self.job.has_resume_tokens && self.job.part.is_natural() {
-            Ok(node.hello().await?.process)
+            Ok(member.hello().await?.process)
         } else {
             Ok(None)
         }
@@ -376,14 +449,13 @@ impl Reader {
 
         // A limit ends the cursor with its stretch, unless documents of the stretch were deleted. In the other shape, a stretch
         // has no limit, and any other part has one that it never reaches.
-        let limit = self.job.part.records_left(&self.position);
-        let has_limit = if self.has_other_shape {
-            limit.is_none()
-        } else {
-            limit.is_some()
+        let limit = match self.job.part.records_left(&self.position) {
+            Some(_) if self.has_other_shape => None,
+            None if self.has_other_shape => Some(UNREACHABLE_LIMIT),
+            records_left => records_left,
         };
-        if has_limit {
-            command.append(cstr!("limit"), limit.unwrap_or(i64::MAX / 2));
+        if let Some(limit) = limit {
+            command.append(cstr!("limit"), limit);
         }
 
         match (self.job.part.is_natural(), &self.position) {
@@ -462,7 +534,7 @@ impl Reader {
             state.given_up.documents += given_up.documents;
             state.given_up.bytes += given_up.bytes;
         });
-        self.position = self.start();
+        self.position = self.start_position();
     }
 
     async fn send(&mut self, piece: Piece, last: bool) {

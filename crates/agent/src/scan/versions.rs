@@ -12,7 +12,7 @@ const AUTH_SCHEMA: i32 = 5;
 /// Servers of this series no longer record that schema.
 const NO_AUTH_SCHEMA_SINCE: (u32, u32) = (8, 3);
 /// A read that waits for a cluster time can be blocked by a prepared document, so it stops after this time.
-pub(super) const BARRIER_MS: i64 = 10_000;
+pub(super) const BARRIER_TIMEOUT_MS: i64 = 10_000;
 
 /// The feature compatibility version.
 pub struct Compatibility {
@@ -22,7 +22,8 @@ pub struct Compatibility {
     pub changing: bool,
 }
 
-/// Reads the feature compatibility version. The read sees everything up to `after`.
+/// Reads the feature compatibility version. The read sees everything up to `after`, unless waiting for that times out:
+/// then it is repeated without waiting.
 pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibility, SourceError> {
     let find = |after: Option<Ts>| {
         let mut concern = doc! { "level": "majority" };
@@ -31,7 +32,7 @@ pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibi
         }
         doc! {
             "find": "system.version", "filter": { "_id": "featureCompatibilityVersion" }, "limit": 1,
-            "singleBatch": true, "readConcern": concern, "maxTimeMS": BARRIER_MS,
+            "singleBatch": true, "readConcern": concern, "maxTimeMS": BARRIER_TIMEOUT_MS,
         }
     };
 

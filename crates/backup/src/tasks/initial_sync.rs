@@ -138,6 +138,7 @@ impl SyncActor {
 
         let head = merge.finish(&set).await?;
         self.merge = None;
+        // Drop the old head before the new one is opened.
         self.head = None;
         self.head = Some(HeadStore::new(set, self.incarnation, head).await);
         self.publish(record, Phase::ApplyingOplog).await
@@ -148,7 +149,7 @@ impl SyncActor {
     async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
         let head = self.head.as_mut().ok_or_else(no_head_error)?;
         head.publish_recovery_image(record).await?;
-        self.set_phase(record, phase).await
+        self.enter_phase(record, phase).await
     }
 
     /// Applies the stored oplog up to `until`; returns whether it got there.
@@ -183,7 +184,7 @@ impl SyncActor {
 
         self.require_dropped().await?;
         self.ask_for_documents().await?;
-        self.set_phase(record, Phase::FetchingMissing).await?;
+        self.enter_phase(record, Phase::FetchingMissing).await?;
         Ok(NextStep::Again)
     }
 
@@ -267,7 +268,8 @@ impl SyncActor {
         self.set.live_status.set_fetches(self.fetches.open());
     }
 
-    async fn set_phase(&self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
+    /// Records the phase in the control state. For `Complete`, it also deletes the sync slices.
+    async fn enter_phase(&self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
         let command = Command::SetPhase {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
@@ -333,7 +335,7 @@ impl SyncActor {
         if !self.apply_until(observed).await? {
             return Ok(NextStep::Soon);
         }
-        self.set_phase(record, Phase::Validating).await?;
+        self.enter_phase(record, Phase::Validating).await?;
         Ok(NextStep::Again)
     }
 
@@ -353,7 +355,7 @@ impl SyncActor {
         }
         if self.ask_for_documents().await? {
             // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
-            self.set_phase(record, Phase::FetchingMissing).await?;
+            self.enter_phase(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
         }
 

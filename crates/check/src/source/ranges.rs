@@ -19,7 +19,7 @@ pub(super) struct ComparedCollection {
     /// Whether the head may have documents that the source has removed from a capped collection without an entry.
     pub awaits_trim: bool,
     /// Whether the source can read this collection as it was at an earlier cluster time.
-    has_snapshots: bool,
+    can_read_past: bool,
     order: Order,
 }
 
@@ -52,7 +52,7 @@ impl ComparedCollection {
             namespace: collection.namespace().clone(),
             layout,
             awaits_trim: head.awaits_trim(collection),
-            has_snapshots: head.source_reads_the_past() && !collection.is_capped(),
+            can_read_past: head.source_reads_the_past() && !collection.is_capped(),
             order,
         }
     }
@@ -64,14 +64,14 @@ impl ComparedCollection {
             .map(hex::encode)
     }
 
-    /// The order to read some of its documents.
+    /// Builds the request to read some of its documents.
     pub fn read(&self, wanted: Wanted) -> CompareRead {
         CompareRead::Documents(DocumentsRead {
             db: self.namespace.db.clone(),
             collection: self.uuid,
             layout: self.layout,
             wanted,
-            has_snapshots: self.has_snapshots,
+            has_snapshots: self.can_read_past,
         })
     }
 }
@@ -123,7 +123,7 @@ pub(super) struct Range {
     pub bounds: IdRange,
     pub digest: ContentDigest,
     pub bytes: u64,
-    /// The documents, unless they are more than [`limits::COMPARED_RANGE_MAX_DOCUMENTS`].
+    /// The first documents, at most [`limits::COMPARED_RANGE_MAX_DOCUMENTS`].
     pub documents: Vec<Summary>,
 }
 
@@ -131,6 +131,7 @@ pub(super) struct Range {
 pub(super) struct Ranges {
     pub collection: ComparedCollection,
     pub at: HeadPosition,
+    /// The lower bound of the next range. `None` at the start of the collection, and again after the last range.
     from: Option<String>,
     /// The key before which the last range ends; `None` for the end of the collection.
     end: Option<DocumentKey>,
@@ -159,7 +160,7 @@ impl Ranges {
         Ranges { end, ..self }
     }
 
-    /// Whether the last range was given.
+    /// Whether the range that [`Ranges::next`] has just returned was the last. Meaningless before the first call.
     pub fn has_ended(&self) -> bool {
         self.from.is_none()
     }
@@ -172,8 +173,8 @@ impl Ranges {
             if self.ahead.is_empty() {
                 self.ahead = self.scan.next_batch().await?.into();
             }
-            let next = self.ahead.front();
-            let Some((_, document, _)) = next.filter(|(key, ..)| self.end.as_ref().is_none_or(|end| key < end)) else {
+            let is_before_end = |key: &DocumentKey| self.end.as_ref().is_none_or(|end| key < end);
+            let Some((_, document, _)) = self.ahead.front().filter(|(key, ..)| is_before_end(key)) else {
                 range.bounds.to = self.end.as_ref().and_then(|end| self.collection.bound(end));
                 return Ok(range);
             };

@@ -11,11 +11,11 @@ use headwater_store::blocks::Blocks;
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Position, memory_of};
 
-/// The layers of two stacks at one height. One of them may be empty.
+/// A layer of the old stack, and the layer with the same index in the new stack. One of them may be empty.
 pub(super) struct Pair {
     pub old: Side,
     pub new: Side,
-    /// A key that was found and not handed out yet.
+    /// Where the caller keeps a result of [`Pair::next`] until it hands it out.
     pub key: Option<Bytes>,
 }
 
@@ -58,7 +58,7 @@ impl Pair {
 pub(super) struct Side {
     blocks: Arc<dyn Blocks>,
     cursor: Cursor,
-    /// For each level, the blocks that were read ahead. The cursor itself reads those that are `None`.
+    /// For each level, the blocks that were read ahead. `None` if that gave nothing: the cursor then reads the block.
     ahead: BTreeMap<u8, BTreeMap<BlockId, Option<Bytes>>>,
 }
 
@@ -91,6 +91,7 @@ impl Side {
         let ahead = self.ahead.entry(level).or_default();
         if !ahead.contains_key(&entry.id) {
             let ids = unshared_blocks(self.cursor.unopened(level), level, &other.cursor, window);
+            // Reading ahead pays only for several blocks, beginning with the one that is needed now.
             if ids.len() > 1 && ids[0] == entry.id {
                 *ahead = read_all(&*self.blocks, &ids).await;
             }
@@ -104,14 +105,14 @@ impl Side {
 /// The blocks of the first `siblings` that the other cursor is known to lack, with about `window` bytes in all.
 fn unshared_blocks(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -> Vec<BlockId> {
     let others = other.unopened(level);
-    let shared: BTreeSet<BlockId> = others.iter().map(|entry| entry.id).collect();
+    let other_ids: BTreeSet<BlockId> = others.iter().map(|entry| entry.id).collect();
     let has_ended = matches!(other.position(), Position::End);
 
     let mut ids = Vec::new();
     let mut bytes = 0;
-    for entry in siblings.iter().filter(|entry| !shared.contains(&entry.id)) {
+    for entry in siblings.iter().filter(|entry| !other_ids.contains(&entry.id)) {
         // A parent that the other cursor has not opened yet may have the remaining siblings.
-        let is_known = has_ended || others.last().is_some_and(|last| entry.last <= last.last);
+        let is_known = has_ended || others.last().is_some_and(|final_entry| entry.last <= final_entry.last);
         if !is_known || bytes >= window {
             break;
         }
@@ -131,6 +132,7 @@ fn unshared_blocks(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -
 async fn read_all(blocks: &dyn Blocks, ids: &[BlockId]) -> BTreeMap<BlockId, Option<Bytes>> {
     let mut batches = Vec::new();
     for batch in ids.chunks(limits::READ_AHEAD_REQUESTS_AT_ONCE) {
+        // A pack store starts to read at this call, before the future is awaited.
         batches.push((batch, blocks.read_ahead(batch.to_vec())));
     }
 

@@ -46,6 +46,8 @@ struct Decoding {
 }
 
 /// Decodes ranges in tasks, and returns them in their order.
+///
+/// Errors are reduced to `None`: the caller then reads on with [`Reader::Serial`], which can name a lost range.
 struct ParallelRanges<'a> {
     spawn: &'a dyn Spawn,
     ranges: Ranges,
@@ -65,7 +67,7 @@ impl ParallelRanges<'_> {
             let documents = if last.is_none() {
                 documents.boxed()
             } else {
-                spawn(self.spawn, documents).map(|ended| ended.ok()?).boxed()
+                spawn(self.spawn, documents).map(|joined| joined.ok().flatten()).boxed()
             };
             self.decoding.push_back(Decoding { last, bytes, documents });
         }
@@ -193,6 +195,7 @@ impl<'a> CappedRows<'a> {
         let mut bytes = 0;
         // Nothing newer than this document may be kept, even if it fits: the next scan begins after the newest one that was kept.
         let mut oldest_deferred: Option<InsertionKey> = None;
+        // This is the last scan, unless it defers a document below.
         self.ended = true;
 
         loop {
@@ -248,8 +251,9 @@ impl Rows for CappedRows<'_> {
             && let Some((at, doc)) = self.waiting.pop_first()
         {
             bytes += doc.len();
+            let (sequence, document_key) = &at;
             rows.push(Row {
-                key: [&at.0.to_be_bytes()[..], &at.1].concat().into(),
+                key: [&sequence.to_be_bytes()[..], &document_key[..]].concat().into(),
                 doc,
             });
             self.last_returned = Some(at);

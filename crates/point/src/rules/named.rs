@@ -34,6 +34,7 @@ impl ValueType {
             kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128 => ValueType::Number,
             kind::STRING | kind::SYMBOL | kind::REGEX => ValueType::String,
             kind::ARRAY => ValueType::Array,
+            // The subtype follows the four bytes of the length.
             kind::BINARY => ValueType::Binary(value.value.get(4).copied().unwrap_or_default()),
             other => ValueType::Other(other),
         }
@@ -94,7 +95,7 @@ impl NamedPath {
     }
 
     fn search_fields(&self, document: &[u8], path: &[u8], seen: &mut Types) {
-        for field in members(document) {
+        for field in fields_of(document) {
             if let Some(rest) = self.rest_after(field.name, path) {
                 self.search(field, rest, seen);
             }
@@ -109,10 +110,10 @@ impl NamedPath {
         }
 
         let Some(array) = value.array() else { return };
-        for element in members(array) {
+        for element in fields_of(array) {
             self.search(element, path, seen);
         }
-        // Only filters take a number for a position.
+        // Only in filters can a number be an index into an array, as in `tags.0`.
         if matches!(self.section, Section::Filter | Section::Spare) {
             self.search_fields(array, path, seen);
         }
@@ -128,10 +129,11 @@ impl NamedPath {
             };
         }
 
-        // A mask takes a name with dots for a path, which may be longer than its own.
+        // A mask treats a field name with dots as a path. So the mask `a` covers a field named `a.b`.
         if strip_path_prefix(name, path).is_some() {
             return Some(&[]);
         }
+        // Otherwise the path must begin with the name, or with the wildcard.
         strip_path_prefix(path, name).or_else(|| strip_path_prefix(path, ANY.as_bytes()))
     }
 }
@@ -145,13 +147,13 @@ fn strip_path_prefix<'a>(path: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// The fields of a document. A malformed document ends early here, and fails where it is filtered or written.
-fn members(document: &[u8]) -> impl Iterator<Item = Element<'_>> {
+fn fields_of(document: &[u8]) -> impl Iterator<Item = Element<'_>> {
     raw::elements(document).flatten()
 }
 
 /// The fields of a document or the elements of an array; nothing for other values.
-fn parts(value: Element<'_>) -> impl Iterator<Item = Element<'_>> {
-    value.document().or(value.array()).into_iter().flat_map(members)
+fn children_of(value: Element<'_>) -> impl Iterator<Item = Element<'_>> {
+    value.document().or(value.array()).into_iter().flat_map(fields_of)
 }
 
 /// The paths of a filter, each with the types that it is compared with.
@@ -162,10 +164,14 @@ impl Comparisons {
     /// The filter must be valid.
     pub fn of(filter: &[u8]) -> Comparisons {
         let mut all = Comparisons::default();
-        for clause in members(filter) {
+        for clause in fields_of(filter) {
             all.add_clause("", clause);
         }
         all
+    }
+
+    fn add_path(&mut self, path: &str) {
+        self.0.entry(path.to_owned()).or_default();
     }
 
     /// The types that a path is compared with. Records the path if it is new.
@@ -177,78 +183,81 @@ impl Comparisons {
     fn add_clause(&mut self, path: &str, clause: Element<'_>) {
         match clause.name {
             b"$and" | b"$or" | b"$nor" => {
-                for inner in parts(clause).flat_map(parts) {
+                for inner in children_of(clause).flat_map(children_of) {
                     self.add_clause(path, inner);
                 }
             }
             b"$elemMatch" => {
                 self.types_at(path).insert(ValueType::Array);
-                parts(clause).for_each(|inner| self.add_clause(path, inner));
+                children_of(clause).for_each(|inner| self.add_clause(path, inner));
             }
-            b"$expr" => self.expression(clause),
-            b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.operand(path, clause),
-            b"$in" | b"$nin" | b"$all" | b"$mod" => parts(clause).for_each(|member| self.condition(path, member)),
-            b"$not" => self.condition(path, clause),
+            b"$expr" => self.add_expression(clause),
+            b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.add_operand(path, clause),
+            b"$in" | b"$nin" | b"$all" | b"$mod" => {
+                children_of(clause).for_each(|member| self.add_condition(path, member))
+            }
+            b"$not" => self.add_condition(path, clause),
             b"$size" => _ = self.types_at(path).insert(ValueType::Array),
             name if is_operator(name) => {}
-            name => self.condition(&join_path(path, name), clause),
+            name => self.add_condition(&join_path(path, name), clause),
         }
     }
 
-    fn condition(&mut self, path: &str, condition: Element<'_>) {
+    fn add_condition(&mut self, path: &str, condition: Element<'_>) {
         if has_operators(condition) {
-            self.types_at(path);
-            parts(condition).for_each(|operator| self.add_clause(path, operator));
+            self.add_path(path);
+            children_of(condition).for_each(|operator| self.add_clause(path, operator));
         } else {
-            self.operand(path, condition);
+            self.add_operand(path, condition);
         }
     }
 
-    fn operand(&mut self, path: &str, value: Element<'_>) {
+    fn add_operand(&mut self, path: &str, value: Element<'_>) {
         let types = self.types_at(path);
         // Null also matches a missing field, and the two bounds compare with every type.
         if !matches!(value.kind, kind::NULL | kind::MIN_KEY | kind::MAX_KEY) {
             types.insert(ValueType::of(value));
         }
 
-        for part in parts(value) {
+        for part in children_of(value) {
             match value.kind {
-                kind::ARRAY => self.operand(path, part),
-                _ => self.operand(&join_path(path, part.name), part),
+                kind::ARRAY => self.add_operand(path, part),
+                _ => self.add_operand(&join_path(path, part.name), part),
             }
         }
     }
 
-    fn expression(&mut self, expression: Element<'_>) {
+    fn add_expression(&mut self, expression: Element<'_>) {
         if expression.name == b"$literal" {
             return;
         }
         if let Some(path) = field_path(expression) {
-            self.types_at(path);
+            self.add_path(path);
         }
 
-        let arguments = Vec::from_iter(parts(expression));
+        let arguments = Vec::from_iter(children_of(expression));
         match (expression.name, &arguments[..]) {
             (b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$cmp", &[one, other]) => {
                 self.compare(one, other);
                 self.compare(other, one);
             }
             (b"$in", &[value, list]) if list.kind == kind::ARRAY => {
-                parts(list).for_each(|member| self.compare(value, member));
+                children_of(list).for_each(|member| self.compare(value, member));
             }
+            // In `{$in: [5, "$tags"]}`, the list is the path and the value is the constant.
             (b"$in", &[value, list]) => self.compare(list, value),
             _ => {}
         }
         for argument in arguments {
-            self.expression(argument);
+            self.add_expression(argument);
         }
     }
 
     /// Notes a comparison of two expressions, if they are a path and a constant.
     fn compare(&mut self, field: Element<'_>, value: Element<'_>) {
-        let is_computed = parts(value).next().is_some() || value.str().is_some_and(|text| text.starts_with('$'));
+        let is_computed = children_of(value).next().is_some() || value.str().is_some_and(|text| text.starts_with('$'));
         if !is_computed && let Some(path) = field_path(field) {
-            self.operand(path, value);
+            self.add_operand(path, value);
         }
     }
 }
@@ -259,7 +268,7 @@ fn is_operator(name: &[u8]) -> bool {
 }
 
 fn has_operators(value: Element<'_>) -> bool {
-    parts(value).next().is_some_and(|first| is_operator(first.name))
+    children_of(value).next().is_some_and(|first| is_operator(first.name))
 }
 
 fn join_path(path: &str, name: &[u8]) -> String {

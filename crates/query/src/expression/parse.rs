@@ -11,6 +11,9 @@ use crate::pattern::Pattern;
 use crate::value::{self, argument_error, document_argument, list, members};
 use crate::{Context, QueryError, path};
 
+/// The index of `$$ROOT` among the variables.
+const ROOT_VARIABLE: usize = 0;
+
 impl Expression {
     pub fn parse(expression: Element<'_>, context: &Context) -> Result<Expression> {
         Parser::new(context).expression(expression)
@@ -42,7 +45,7 @@ impl<'a> Parser<'a> {
                 Ok(Expression::Path(Box::new(variable), path))
             }
             (_, Some([b'$', path @ ..])) => Ok(Expression::Path(
-                Box::new(Expression::Variable(0)),
+                Box::new(Expression::Variable(ROOT_VARIABLE)),
                 path::parse_strictly(path)?,
             )),
             (kind::ARRAY, _) => self
@@ -66,19 +69,24 @@ impl<'a> Parser<'a> {
             .variable_names
             .iter()
             .rposition(|defined| defined == name.as_bytes());
-        match (index, self.context.variables.get(name.as_bytes()), name) {
-            (Some(index), ..) => Ok(Expression::Variable(index)),
-            (_, Some(value), _) => Ok(Expression::Constant(value.clone())),
-            (.., "CURRENT") => Ok(Expression::Variable(0)),
-            (.., "REMOVE") => Ok(Expression::Constant(Value::missing())),
-            (.., "NOW" | "CLUSTER_TIME" | "USER_ROLES") => Err(unsupported(format!("$${name}"), "write its value")),
-            (.., "IDX") => Err(unsupported("$$IDX", "map over a $range")),
+        if let Some(index) = index {
+            return Ok(Expression::Variable(index));
+        }
+        if let Some(value) = self.context.variables.get(name.as_bytes()) {
+            return Ok(Expression::Constant(value.clone()));
+        }
+
+        match name {
+            "CURRENT" => Ok(Expression::Variable(ROOT_VARIABLE)),
+            "REMOVE" => Ok(Expression::Constant(Value::missing())),
+            "NOW" | "CLUSTER_TIME" | "USER_ROLES" => Err(unsupported(format!("$${name}"), "write its value")),
+            "IDX" => Err(unsupported("$$IDX", "map over a $range")),
             _ => Err(invalid(format!("the variable {} is not defined", quoted(name)))),
         }
     }
 
     fn operator(&mut self, operator: Element<'_>) -> Result<Expression> {
-        let otherwise = || Expression::Constant(true.into());
+        let always_true = || Expression::Constant(true.into());
         match operator.name {
             b"$literal" | b"$const" => Ok(Expression::Constant(operator.into())),
             b"$and" => self.positional_arguments(operator, 0, usize::MAX).map(Expression::And),
@@ -93,7 +101,7 @@ impl<'a> Parser<'a> {
                 };
                 Ok(Expression::Switch(vec![
                     (self.argument(condition)?, self.argument(then)?),
-                    (otherwise(), self.argument(other)?),
+                    (always_true(), self.argument(other)?),
                 ]))
             }
             b"$switch" => {
@@ -108,7 +116,7 @@ impl<'a> Parser<'a> {
                     branches.push((self.argument(case)?, self.argument(then)?));
                 }
                 if default.is_some() {
-                    branches.push((otherwise(), self.argument(default)?));
+                    branches.push((always_true(), self.argument(default)?));
                 }
                 Ok(Expression::Switch(branches))
             }
@@ -151,6 +159,7 @@ impl<'a> Parser<'a> {
                     body,
                 ])))
             }
+            // Only `$reduce` is left.
             _ => {
                 let [input, initial, body] = named_arguments(operator, ["input", "initialValue", "in"], 3)?;
                 let body = self.body(vec![b"value".to_vec(), b"this".to_vec()], body)?;

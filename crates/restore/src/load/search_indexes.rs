@@ -2,7 +2,7 @@
 //!
 //! mongot deletes the indexes of a collection that is replaced, and a search without its index finds nothing instead of failing. So
 //! a load lists the target's own before it writes, saves them in its cursor, and creates them again.
-//! Atlas keeps the name of such an index instead, so a name that is taken proves nothing.
+//! Atlas keeps the name of such an index instead, so a name that is taken does not prove that the index works.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -146,8 +146,8 @@ async fn list_search_indexes(target: &Target, name: &Namespace) -> Result<Listin
     }
 }
 
-/// The indexes that a target ends with. Where backup and target have one name, the target's `own` definition stays. Also returns
-/// remarks about these. Pure.
+/// The indexes that a target ends with. If backup and target have an index of the same name, the target's `own` stays.
+/// Also returns remarks about these. Pure.
 pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>, Vec<String>) {
     let mut remarks = Vec::new();
     for index in own {
@@ -165,7 +165,7 @@ pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>,
     (all.cloned().collect(), remarks)
 }
 
-/// Creates an index, unless it exists and works. Returns why the target does not take it.
+/// Creates an index, unless it exists and works. Returns `None` on success, or the reason why the target rejects it.
 pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     match Presence::of(index, target).await? {
         Presence::Dead(_) => recreate(target, index).await,
@@ -173,7 +173,7 @@ pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result
     }
 }
 
-/// Creates an index in place of whatever has its name. Returns why the target does not take it.
+/// Creates an index in place of whatever has its name. Returns `None` on success, or the reason why the target rejects it.
 async fn recreate(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     const TAKEN: &str = "the index of a former collection has its name";
     if !is_taken(target, index).await? {
@@ -229,7 +229,7 @@ pub(super) struct SearchIndexes {
     waiting: Vec<SearchIndex>,
     /// Those that the target has accepted, until they are looked up there.
     accepted: Vec<SearchIndex>,
-    /// Each with the reason why it is missing, if it is.
+    /// The result for each index: `None` if it was created, or else the reason why it was left out.
     pub tried: BTreeMap<String, Option<String>>,
 }
 
@@ -264,7 +264,7 @@ impl Load<'_> {
     pub(super) async fn finish_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
         let remaining = std::mem::take(&mut indexes.waiting);
         self.create_search_indexes(remaining, indexes).await?;
-        self.look_up_search_indexes(indexes).await
+        self.verify_search_indexes(indexes).await
     }
 
     async fn create_search_indexes(&self, due: Vec<SearchIndex>, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
@@ -295,8 +295,9 @@ impl Load<'_> {
     }
 
     /// An index counts as restored only if the target lists it in the end.
-    async fn look_up_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
+    async fn verify_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
         for index in std::mem::take(&mut indexes.accepted) {
+            // `leave_out` replaces this success with its reason.
             indexes.tried.insert(index.to_string(), None);
             match Presence::of(&index, self.target).await? {
                 Presence::Alive => {}
