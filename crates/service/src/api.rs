@@ -81,7 +81,7 @@ mod tests {
             assert_eq!(is_audited(action), Some(false), "{action}");
         }
         for endpoint in endpoints.iter().filter(|endpoint| endpoint.method != Method::GET) {
-            let shows_names_only = ["restore plan", "namespaces"].contains(&endpoint.action);
+            let shows_names_only = ["restore plan", "restore promotion plan", "namespaces"].contains(&endpoint.action);
             let is_expected = endpoint.is_audited || endpoint.permission == Some(Ingest) || shows_names_only;
             assert!(is_expected, "{}", endpoint.action);
         }
