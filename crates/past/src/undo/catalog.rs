@@ -523,10 +523,7 @@ impl<'a> Planner<'a> {
             let is_affected = |index: &&Document| indexes.contains(&name_of(index));
             match (event.operation, fate.obstacle) {
                 (Create, _) if holds_views(name) => {}
-                (Create, _) => self.add_conflict(
-                    name,
-                    format!("an undo does not drop collections; run {}.drop()", in_mongosh(name)),
-                ),
+                (Create, _) => self.add_conflict(name, advice_on_created(name)),
                 (DropIndex, Some(obstacle)) if !present.is_capped() => self.add_conflict(name, obstacle),
                 (DropIndex, _) => {
                     for index in definition_before(event)?.indexes.iter().filter(is_affected) {
@@ -556,6 +553,16 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
+
+/// What a person can do about a collection that the mistake has created.
+fn advice_on_created(name: &Namespace) -> String {
+    // The buckets of a time series are dropped by the name of the series.
+    let name = name.as_users_see();
+    if name.coll.starts_with("system.") || name.db == "config" {
+        return "it is a system collection, which the server creates on first use; leave it in place".to_owned();
+    }
+    format!("an undo does not drop collections; run {}.drop()", in_mongosh(&name))
 }
 
 /// A collection in the syntax of mongosh.
@@ -618,4 +625,23 @@ fn write_obstacle(collection: &PointInTimeCollection) -> Option<&'static str> {
     reasons
         .into_iter()
         .find_map(|(applies, reason)| applies.then_some(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_drop_of_a_system_collection_is_advised() {
+        for (db, collection, ending) in [
+            ("admin", "system.users", "leave it in place"),
+            ("admin", "system.roles", "leave it in place"),
+            ("shop", "system.js", "leave it in place"),
+            ("shop", "system.buckets.metrics", r#"("metrics").drop()"#),
+            ("shop", "orders", r#"("orders").drop()"#),
+        ] {
+            let advice = advice_on_created(&Namespace::new(db, collection));
+            assert!(advice.ends_with(ending), "{advice}");
+        }
+    }
 }
