@@ -103,6 +103,8 @@ pub struct Cli {
     command: Command,
     #[arg(skip)]
     subject: Option<advice::Subject>,
+    #[arg(skip)]
+    connection: advice::Connection,
 }
 
 #[derive(Debug, Subcommand)]
@@ -239,8 +241,10 @@ impl Cli {
             .map_err(|error| usage_error::improve(error, Cli::definition(), &arguments))?;
 
         let subject = advice::Subject::of(&command, &matches);
+        let connection = advice::Connection::of(&matches);
         let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
         cli.subject = subject;
+        cli.connection = connection;
         if cli.global.json {
             cli.global.output = Format::Json;
         }
@@ -265,6 +269,9 @@ pub fn main() -> ExitCode {
         terminal::detect(cli.command.zone());
     }
 
+    let connection = std::mem::take(&mut cli.connection);
+    connection.remember();
+
     let subject = cli.subject.take();
     match run(cli) {
         Ok(()) => Exit::Ok.into(),
@@ -272,6 +279,7 @@ pub fn main() -> ExitCode {
             if let Some(subject) = subject {
                 subject.complete_error(&mut error);
             }
+            connection.complete_error(&mut error);
             format.print_failure(&error);
             error.exit.into()
         }

@@ -3,11 +3,14 @@
 //! The code that reads a backup knows neither the name of its deployment nor the user's command line, so its advice has the
 //! placeholder `NAME`. The command that prints the error knows both.
 
+mod connection;
+
 use clap::{ArgMatches, Command, FromArgMatches};
 use headwater_client::failure::CommandError;
 use headwater_model::DeploymentName;
 
 use crate::cli::from_store::FromStore;
+pub use connection::{Connection, with_connection};
 
 /// The advised commands that can read a store by themselves.
 const WITHOUT_DAEMON: [&str; 3] = ["open", "restore", "timeline"];

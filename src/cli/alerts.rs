@@ -6,6 +6,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
 
+use crate::cli::advice::with_connection;
 use crate::output::{Format, table};
 
 /// List and acknowledge alerts.
@@ -55,9 +56,10 @@ impl Alerts {
 
 /// The text of an alert, and the channels whose notification failed.
 pub fn alert_text(view: &AlertView) -> String {
+    let text = with_connection(&view.text);
     match &view.undelivered {
-        Some(reason) => format!("{}; not notified: {reason}", view.text),
-        None => view.text.clone(),
+        Some(reason) => format!("{text}; not notified: {reason}"),
+        None => text,
     }
 }
 

@@ -8,6 +8,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::Host;
 use headwater_protocol::diagnosis::{Diagnosis, Severity};
 
+use crate::cli::advice::with_connection;
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::diagnosis::{self, HERE};
@@ -104,9 +105,12 @@ fn report_text(diagnoses: &[Diagnosis], width: Option<usize>) -> String {
         (Severity::Failed, "FAILED"),
     ] {
         for diagnosis in diagnoses.iter().filter(|diagnosis| diagnosis.severity == severity) {
-            let text = zoned(&diagnosis.text);
+            let text = zoned(&with_connection(&diagnosis.text));
             // The help stays on one line, since it may have a command to copy.
-            let help = diagnosis.help.iter().map(|help| format!("help: {help}"));
+            let help = diagnosis
+                .help
+                .iter()
+                .map(|help| format!("help: {}", with_connection(help)));
             if let Some(width) = narrow {
                 rows.push(vec![format!("{label:7}  {}: {}", diagnosis.subject, diagnosis.test)]);
                 let lines = wrapped(&text, width.saturating_sub(INDENT.len()))

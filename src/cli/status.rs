@@ -15,6 +15,7 @@ use headwater_protocol::admin::{BackupState, DeploymentView, Phase, ReplicaSetSt
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
+use crate::cli::advice::with_connection;
 use crate::cli::{complete, follower};
 use crate::output::{Format, bytes, counted, seconds, table_with_minor};
 use crate::restore_point::short_position;
@@ -131,7 +132,7 @@ fn text(status: &StatusView) -> String {
     }
 
     for problem in unalerted_problems(status) {
-        out.push_str(&format!("\nalert: {problem}"));
+        out.push_str(&format!("\nalert: {}", with_connection(problem)));
     }
     for alert in &status.open_alerts {
         let seen = alert
@@ -157,7 +158,7 @@ pub fn filter_line(name: &DeploymentName, filter: &NamespaceFilter) -> String {
 pub fn warnings(name: &DeploymentName, warnings: &[String]) -> String {
     warnings
         .iter()
-        .map(|text| format!("\nwarning: {name}: {text}"))
+        .map(|text| format!("\nwarning: {name}: {}", with_connection(text)))
         .collect()
 }
 
@@ -191,7 +192,7 @@ pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
             reasons.push(problem);
         }
         for reason in reasons {
-            out.push_str(&format!("\nproblem: {}: {reason}", set.name));
+            out.push_str(&format!("\nproblem: {}: {}", set.name, with_connection(reason)));
         }
     }
     out
@@ -291,7 +292,9 @@ pub fn versions(sets: &[ReplicaSetStatus]) -> String {
         let advice = if mark == Support::Tested.text() {
             String::new()
         } else {
-            format!("; `headwater verify source {name} --full` compares the backup with it")
+            with_connection(&format!(
+                "; `headwater verify source {name} --full` compares the backup with it"
+            ))
         };
         Some(format!("\nversion: {name}: MongoDB {version}, {mark}{advice}"))
     });

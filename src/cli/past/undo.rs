@@ -24,7 +24,7 @@ use super::next_command::{self, Arguments};
 use super::selection::SelectionOptions;
 use super::writing::{WriteOptions, is_rehearsal, undo_command};
 use super::{Limits, printable};
-use crate::cli::advice::Subject;
+use crate::cli::advice::{Subject, with_connection};
 use crate::cli::complete;
 use crate::cli::deployment_name::{self, Named};
 use crate::output::{self, Format, counted, pairs};
@@ -200,7 +200,7 @@ impl Report {
                     PastLine::Conflict(mut conflict) => {
                         // The conflict of a document quotes its values, which must stay as they are.
                         if conflict.kind == ConflictKind::Definition {
-                            conflict.detail = Subject::named(name).complete(&conflict.detail);
+                            conflict.detail = with_connection(&Subject::named(name).complete(&conflict.detail));
                         }
                         if let Some(file) = &mut file {
                             file.write_with(|out| writeln!(out, "{}", json!(conflict)))?;
