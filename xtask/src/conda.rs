@@ -64,7 +64,9 @@ impl Bundle {
         let mut packages = Vec::new();
         for group in self.groups {
             let title = format!("[{group}]");
-            let lines = include_str!("conda/packages.txt").lines().skip_while(|line| *line != title);
+            let lines = include_str!("conda/packages.txt")
+                .lines()
+                .skip_while(|line| *line != title);
             let before = packages.len();
             for line in lines.skip(1).take_while(|line| !line.is_empty()) {
                 let [name, version, build, sha256] = line.split(' ').collect::<Vec<_>>()[..] else {
@@ -92,7 +94,8 @@ impl Bundle {
         }
         for entry in fs::read_dir(prefix.join("lib")).into_iter().flatten() {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().contains(".so") {
+            let is_directory_of_program = self.programs.iter().any(|program| entry.file_name() == *program);
+            if is_directory_of_program || entry.file_name().to_string_lossy().contains(".so") {
                 fs::rename(entry.path(), home.join("lib").join(entry.file_name()))?;
             }
         }

@@ -54,6 +54,10 @@ const BUNDLES: &[Bundle] = &[
         groups: &["actionlint"],
         programs: &["actionlint"],
     },
+    Bundle {
+        groups: &["libfaketime"],
+        programs: &["faketime"],
+    },
 ];
 
 /// The path of a program from conda-forge, such as `mongorestore` or `minio`.
@@ -62,6 +66,11 @@ pub fn program(name: &str) -> Result<PathBuf> {
         anyhow::bail!("no pinned package has {name}");
     };
     Ok(bundle.install()?.join(name))
+}
+
+/// The library that shifts the clock of a process with several threads, for `LD_PRELOAD`.
+pub fn libfaketime() -> Result<PathBuf> {
+    Ok(program("faketime")?.with_file_name("../lib/faketime/libfaketimeMT.so.1"))
 }
 
 /// A command that runs mongosh, from npm, with its files in `home` and without telemetry or the search for updates.

@@ -12,7 +12,7 @@ use headwater_tests::{Headwater, Mongod, until};
 use serde_json::Value;
 
 /// Lets the address of a link lead to another port.
-async fn redirected(link: SlowLink, port: u16) -> Result<SlowLink> {
+pub async fn redirected(link: SlowLink, port: u16) -> Result<SlowLink> {
     let address = link.address();
     drop(link);
     until("the address to be free", || async {

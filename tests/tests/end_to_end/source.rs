@@ -1,6 +1,6 @@
 //! A source changes, fails or loses data while it is backed up.
 
-mod changes;
+pub mod changes;
 mod hosted;
 mod losses;
 mod members;

@@ -37,7 +37,7 @@ async fn refused(headwater: &Headwater, uri: &str, reason: &str) -> Result<()> {
 }
 
 /// Renames a set of one member, in the configuration that it has stored.
-async fn rename(source: &mut ReplicaSet, to: &str) -> Result<()> {
+pub async fn rename(source: &mut ReplicaSet, to: &str) -> Result<()> {
     let member = source.member_mut(0);
     member.stop().await?;
     let from = member.spec_mut().replica_set.take().context("it has a name")?;

@@ -50,7 +50,7 @@ fn login(case: &Case) -> String {
 }
 
 /// Repeats a command line until it prints this part, and returns all that it printed.
-async fn until_printed(headwater: &Headwater, line: &str, part: &str) -> Result<String> {
+pub(super) async fn until_printed(headwater: &Headwater, line: &str, part: &str) -> Result<String> {
     until(part, || async {
         let ended = headwater.run(line.split(' ')).await?;
         Ok(Some(ended.stdout + &ended.stderr).filter(|printed| printed.contains(part)))
@@ -59,7 +59,7 @@ async fn until_printed(headwater: &Headwater, line: &str, part: &str) -> Result<
 }
 
 /// Waits until a file has this part, and returns its text.
-async fn until_written(file: &Path, part: &str) -> Result<String> {
+pub(super) async fn until_written(file: &Path, part: &str) -> Result<String> {
     until(part, || async {
         Ok(Some(std::fs::read_to_string(file)?).filter(|text| text.contains(part)))
     })
