@@ -301,8 +301,13 @@ fn forget_old_cursors(state: &mut State) {
 }
 
 fn forget_oldest(state: &mut State) {
+    let has_ended = |restore: &Restore| restore.state != RestoreState::Running;
+    // Such a record goes last, since its alert ends with it.
+    let is_failed_follower = |restore: &Restore| restore.state == RestoreState::Failed && restore.following.is_some();
+
     for _ in limits::RESTORES_KEPT..state.restores.len() {
-        let Some(id) = eviction_victim(state, |restore| restore.state != RestoreState::Running) else {
+        let without_alert = eviction_victim(state, |restore| has_ended(restore) && !is_failed_follower(restore));
+        let Some(id) = without_alert.or_else(|| eviction_victim(state, has_ended)) else {
             return;
         };
         state.restores.remove(&id);

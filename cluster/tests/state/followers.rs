@@ -203,3 +203,16 @@ fn a_late_paused_or_failed_follower_raises_an_alert() {
     done(&mut state, &Command::CancelRestore { id: 1, ended_ms: None });
     assert_eq!(alert(&state, 200), None);
 }
+
+#[test]
+fn later_restores_do_not_end_the_alert_of_a_failed_follower() {
+    let mut state = following();
+    done(&mut state, &progress(1, RestoreState::Failed));
+
+    for id in 2..=limits::RESTORES_KEPT as u64 + 1 {
+        done(&mut state, &restore(id));
+        done(&mut state, &progress(id, RestoreState::Finished));
+    }
+    assert_eq!(state.restores.len(), limits::RESTORES_KEPT);
+    assert!(alert(&state, 200).unwrap().contains("has stopped"));
+}
