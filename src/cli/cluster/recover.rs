@@ -282,7 +282,8 @@ fn next_steps(daemon: &str, settings: &Settings, report: &Report) -> String {
 
     let mut out = format!(
         "\nThe new cluster is created. next:\n  {daemon}\n  headwater agent --service {service} --key-file {agent}\n\
-         {secrets}Keys are new: {admin} for you, {agent} for agents, {cluster} for the daemons that join.",
+         {secrets}Keys are new: {admin} for you, {agent} for agents, {cluster} for the daemons that join.\n\
+         If you have a standby, it gets no changes until you repeat its `restore --follow`.",
         agent = path(&keys::agent_file(dir)),
         admin = keys::admin_file(dir).display(),
         cluster = keys::cluster_file(dir).display(),
