@@ -164,6 +164,7 @@ fn report(state: &mut State, id: u64, epoch: Epoch, standing: Standing, progress
     following.mark = Some(standing.mark);
     following.at = standing.at;
     following.to = standing.to;
+    following.milestone = standing.milestone;
     if let Some(promotion) = &mut following.promotion {
         promotion.has_arrived = standing.at == Some(promotion.at) && standing.to.is_none();
     }

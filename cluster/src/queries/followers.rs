@@ -3,7 +3,7 @@
 use headwater_model::{DeploymentName, Ts};
 
 use super::holds;
-use crate::records::followers::Following;
+use crate::records::followers::{Following, Milestone};
 use crate::records::holds::Hold;
 use crate::records::restores::{Restore, RestoreState};
 use crate::state::State;
@@ -31,13 +31,6 @@ impl Following {
             .min_by_key(|(_, hold)| hold.at)
     }
 
-    /// The step of a follower that can get no closer to a loss. The last point in time before a loss is not always restorable, as
-    /// when the outcome of a transaction was lost too.
-    pub fn step_before_loss(loss: Ts) -> String {
-        // The control state keeps only 64 bytes of a step.
-        format!("paused at the loss after {loss}")
-    }
-
     /// Why follower `id` waits for a user, with the choices; `None` unless it is as close to a loss as it can get.
     pub fn pause(&self, id: u64, state: &State, name: &DeploymentName) -> Option<String> {
         if self.promotion.is_some() {
@@ -45,8 +38,7 @@ impl Following {
         }
 
         let (_, loss) = self.loss(state, name)?;
-        let step = Following::step_before_loss(loss.at);
-        let is_closest = state.restores.get(&id).is_some_and(|restore| restore.step == step);
+        let is_closest = self.milestone == Some(Milestone::BeforeLoss(loss.at));
         let at = self.at.filter(|at| *at >= loss.at || is_closest)?;
 
         let place = if at <= loss.at { "before" } else { "after" };

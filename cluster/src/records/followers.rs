@@ -30,6 +30,18 @@ pub struct Following {
     pub accepted_losses: BTreeSet<Ts>,
     /// The promotion that a user has ordered.
     pub promotion: Option<Promotion>,
+    /// What the owner has last reported beside the position.
+    pub milestone: Option<Milestone>,
+}
+
+/// A state of a follower that its position does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Milestone {
+    /// It can get no closer to the loss after this position. The last point in time before a loss is not always restorable, as when
+    /// the outcome of a transaction was lost too.
+    BeforeLoss(Ts),
+    /// The promotion has completed the target, and the restore's record has its result. Only the mark may be left.
+    Completed,
 }
 
 /// Identifies a mark by the restore that has created it. A later restore can continue with it.
@@ -61,4 +73,6 @@ pub struct Standing {
     pub at: Option<Ts>,
     /// See [`Following::to`].
     pub to: Option<Ts>,
+    /// See [`Following::milestone`].
+    pub milestone: Option<Milestone>,
 }

@@ -47,6 +47,7 @@ fn report_at(state: &mut State, second: u32, to: Option<u32>) -> Option<Rejectio
             mark: MARK,
             at: Some(at(second).ts),
             to: to.map(|to| at(to).ts),
+            milestone: None,
         },
         progress: Box::new(state.restores[&1].progress()),
     };

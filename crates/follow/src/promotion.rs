@@ -36,7 +36,7 @@ pub struct Promoted {
 }
 
 impl Follower {
-    /// Brings the target to `goal`, and ends the following.
+    /// Brings the target to `goal`, and completes it. The caller records the result, and then removes the mark.
     pub async fn promote(&mut self, subject: &Subject, goal: Ts, verify: bool) -> Result<Promoted, FollowError> {
         if self.mark().phase != Phase::Completing {
             self.enter(Phase::Promoting, None).await?;
@@ -87,7 +87,6 @@ impl Follower {
         if self.mark().blocks_writes {
             self.target.allow_writes().await?;
         }
-        self.target.remove_mark().await?;
         Ok(Promoted {
             at,
             is_promoted: true,

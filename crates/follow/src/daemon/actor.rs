@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::scratch::remove_scratch;
-use headwater_cluster::followers::{Following, MarkId, Promotion, Standing};
+use headwater_cluster::followers::{Following, MarkId, Milestone, Promotion, Standing};
 use headwater_cluster::{Restore, RestoreState};
 use headwater_host::Backoff;
 use headwater_model::Ts;
@@ -26,7 +26,7 @@ use crate::{Claim, FollowError, Follower, Order, Promoted, Standby, Watcher};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-const UNRECORDED: &str = "the report of the promotion: the mark was gone after an interruption at its very end; check that the \
+const UNRECORDED: &str = "the report of the promotion: the mark was gone before this promotion had ended; check that the \
                           target has its data, accounts and settings";
 
 /// The actor that moves one target, and promotes it.
@@ -93,6 +93,23 @@ impl Work for FollowActor {
             activity: None,
         }))
     }
+}
+
+/// The result of a promotion whose mark is gone. It is unknown if someone else has removed the mark, as with `--store`.
+fn recorded_result(restore: &Restore) -> Option<Promoted> {
+    let following = restore.following.as_ref()?;
+    let mut left_out = restore.left_out.clone();
+    if following.milestone != Some(Milestone::Completed) {
+        left_out.insert(0, UNRECORDED.to_owned());
+    }
+
+    Some(Promoted {
+        at: following.at?,
+        is_promoted: true,
+        left_out,
+        remarks: restore.remarks.clone(),
+        verification: None,
+    })
 }
 
 /// A target that was checked and claimed.
@@ -179,15 +196,7 @@ impl Run {
 
         match reaction {
             Reaction::Stop => return self.reporter.fail(error).await.is_err().then_some(()),
-            Reaction::Finish => {
-                self.promoted = self.promotion.map(|promotion| Promoted {
-                    at: promotion.at,
-                    is_promoted: true,
-                    left_out: [vec![UNRECORDED.to_owned()], restore.left_out.clone()].concat(),
-                    remarks: Vec::new(),
-                    verification: None,
-                });
-            }
+            Reaction::Finish => self.promoted = recorded_result(restore),
             Reaction::Wait | Reaction::Reconnect => {
                 self.reporter.set_error(Some(error));
                 // The next turn reports again.
@@ -209,7 +218,7 @@ impl Run {
         let follower = &mut session.follower;
         let outcome = match following.promotion {
             Some(promotion) => self
-                .promote(follower, &subject, promotion)
+                .promote(follower, &subject, restore, promotion)
                 .await
                 .map(|()| Duration::ZERO),
             None => {
@@ -329,11 +338,11 @@ impl Run {
         let goal = match choose() {
             Ok(goal) => goal,
             Err(obstacle) => {
-                let step = match self.loss(following) {
-                    Some(loss) if obstacle == Obstacle::Loss => Following::step_before_loss(loss),
-                    _ => obstacle.text().to_owned(),
+                let milestone = match obstacle {
+                    Obstacle::Loss => self.loss(following).map(Milestone::BeforeLoss),
+                    _ => None,
                 };
-                self.rest(follower, &step).await?;
+                self.rest(follower, obstacle.text(), milestone).await?;
                 return Ok(interval);
             }
         };
@@ -351,7 +360,8 @@ impl Run {
         let is_premature = matches!(outcome, Err(Setback::Target(FollowError::NotYet(_))));
         if is_premature && retries_before_loss {
             self.premature = Some(goal);
-            self.rest(follower, &Following::step_before_loss(goal)).await?;
+            self.rest(follower, Obstacle::Loss.text(), Some(Milestone::BeforeLoss(goal)))
+                .await?;
             return Ok(interval);
         }
         if is_premature && premature.is_none() {
@@ -372,6 +382,7 @@ impl Run {
         &mut self,
         follower: &mut Follower,
         subject: &Subject,
+        restore: &Restore,
         promotion: Promotion,
     ) -> Result<(), Setback> {
         if !promotion.has_arrived && follower.mark().phase != Phase::Completing {
@@ -381,6 +392,13 @@ impl Run {
 
         let promoting = follower.promote(subject, promotion.at, promotion.verify);
         let promoted = self.reporter.during(promoting).await?;
+        if promoted.is_promoted {
+            self.reporter
+                .record_result(restore, &promoted, standing(follower.mark()))
+                .await?;
+            follower.target.remove_mark().await?;
+        }
+
         tracing::info!(restore = self.id, at = %promoted.at, promoted = promoted.is_promoted, "a promotion has ended");
         self.promoted = Some(promoted);
         Ok(())
@@ -399,14 +417,19 @@ impl Run {
 
     async fn advance(&self, follower: &mut Follower, subject: &Subject, goal: Ts) -> Result<(), Setback> {
         self.reporter.during(follower.advance(subject, goal)).await?;
-        Ok(self.rest(follower, "waiting for the next step").await?)
+        Ok(self.rest(follower, "waiting for the next step", None).await?)
     }
 
     /// Records where the target stands between two steps.
-    async fn rest(&self, follower: &Follower, why: &str) -> Result<(), RequestError> {
+    async fn rest(&self, follower: &Follower, why: &str, milestone: Option<Milestone>) -> Result<(), RequestError> {
         self.reporter.doing(why);
         self.reporter.set_error(None);
         self.reporter.set_lists(&follower.left_out(), follower.remarks());
-        self.reporter.report(Some(standing(follower.mark()))).await
+
+        let standing = Standing {
+            milestone,
+            ..standing(follower.mark())
+        };
+        self.reporter.report(Some(standing)).await
     }
 }

@@ -229,6 +229,7 @@ pub(super) fn standing(mark: &Mark) -> Standing {
         },
         at: mark.at.as_ref().map(|position| position.ts),
         to: mark.to.as_ref().map(|position| position.ts),
+        milestone: None,
     }
 }
 

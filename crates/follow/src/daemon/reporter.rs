@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_cluster::followers::{FollowCommand, Following, Standing};
+use headwater_cluster::followers::{FollowCommand, Following, Milestone, Standing};
 use headwater_cluster::restores::{RestoreProgress, stored_warnings};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_node::submit::submit;
@@ -95,13 +95,24 @@ impl Reporter {
         self.submit((self.ended(RestoreState::Failed), None)).await
     }
 
-    /// Records the end of a promotion. The verdict comes first, so that whoever sees the end also sees the report.
-    pub async fn finish(
+    /// Records the result of a successful promotion while the mark still exists. Without the mark, no later owner could find it out.
+    pub async fn record_result(
         &self,
         restore: &Restore,
-        following: &Following,
         promoted: &Promoted,
+        standing: Standing,
     ) -> Result<(), RequestError> {
+        self.record_verdict(restore, promoted).await?;
+
+        {
+            let mut progress = self.progress.lock();
+            (progress.left_out, progress.remarks) = stored_warnings(&promoted.left_out, &promoted.remarks);
+        }
+        let milestone = Some(Milestone::Completed);
+        self.report(Some(Standing { milestone, ..standing })).await
+    }
+
+    async fn record_verdict(&self, restore: &Restore, promoted: &Promoted) -> Result<(), RequestError> {
         if let Some(report) = &promoted.verification {
             let epoch = Some(self.set.record()?.1.epoch);
             let stored = stored_request(self.id, restore)?;
@@ -115,8 +126,18 @@ impl Reporter {
             )
             .await?;
         }
+        Ok(())
+    }
 
+    /// Records the end of a promotion. The verdict comes first, so that whoever sees the end also sees the report.
+    pub async fn finish(
+        &self,
+        restore: &Restore,
+        following: &Following,
+        promoted: &Promoted,
+    ) -> Result<(), RequestError> {
         if !promoted.is_promoted {
+            self.record_verdict(restore, promoted).await?;
             self.doing("verifying");
             return self.fail(DIFFERS.to_owned()).await;
         }
@@ -129,6 +150,7 @@ impl Reporter {
             mark,
             at: Some(promoted.at),
             to: None,
+            milestone: Some(Milestone::Completed),
         });
         self.submit((progress, standing)).await
     }

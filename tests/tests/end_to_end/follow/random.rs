@@ -162,13 +162,9 @@ impl Trial<'_> {
         let promoted = contents_of(self.target.client()).await?;
         wipe(self.target.client()).await?;
 
-        // A newer release may reject a definition, and then it does so both times. Only a promotion can also lose its report,
-        // when the replica set moves back to a daemon that has returned.
-        let mut left_out = report["left_out"].as_array().into_iter().flatten();
-        let is_whole = left_out.all(|line| line.to_string().contains("the report of the promotion"));
-        let code = if is_whole { 0 } else { 12 };
+        // A newer release may reject a definition, and then it does so both times.
         let restore = format!("restore default --at {at} --yes --to-uri {}", self.target.uri());
-        says(&command(headwater, &restore).await?, code, &[]).context(promotion.stdout)?;
+        says(&command(headwater, &restore).await?, promotion.code, &[]).context(promotion.stdout)?;
         let fresh = contents_of(self.target.client()).await?;
         fresh.require_equal(&promoted)?;
         ensure!(fresh.documents() > 0);
