@@ -129,7 +129,13 @@ for (const device of ["mouse", "keyboard"] as const) {
     const [first, second] = [shop.collection(`first-${device}`), shop.collection(`second-${device}`)];
     await Promise.all([first, second].map((orders) => orders.insertMany(sampleOrders(40))));
     const before = await shop.stored();
-    await Promise.all([first.deleteMany({}), second.updateMany({}, { $set: { status: "lost" } })]);
+    // Without a transaction, the server's speed would decide whether both are one incident, or one is a left row.
+    await source.client.withSession((session) =>
+      session.withTransaction(async () => {
+        await first.deleteMany({}, { session });
+        await second.updateMany({}, { $set: { status: "lost" } }, { session });
+      }),
+    );
     async function search() {
       await user.open("deployments/shop/timeline");
       await user.type("Since", before);
