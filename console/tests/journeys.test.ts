@@ -72,6 +72,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await row.waitFor();
     assert.equal(await row.getByRole("link", { name: "Rewind" }).count(), 0);
     await user.follow("Restore", row);
+    await user.page.waitForURL(/\/restore\?/);
     const [, query] = user.page.url().split("?");
     await user.open(`deployments/shop/rewind?${query}`);
     await user.next("What");
