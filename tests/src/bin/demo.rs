@@ -194,7 +194,15 @@ async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, 
             .split_once("headwater undo ")
             .context("the mistake was not found")?;
         let advised = advised.lines().next().unwrap_or_default();
-        run(&format!("undo {} --yes", advised.replace("URI", uri))).await?;
+        let mut undo = format!("undo {} --yes", advised.replace("URI", uri));
+
+        // If a slow machine holds the views up, they look unusual too. The operator then says that they were no mistake.
+        for line in found.lines().filter(|line| line.contains("updates of views")) {
+            if let ["left", "row", id, ..] = Vec::from_iter(line.split_whitespace())[..] {
+                undo += &format!(" --except-row {}", id.trim_end_matches(':'));
+            }
+        }
+        run(&undo).await?;
         is_over.set(true);
         anyhow::Ok(())
     };
