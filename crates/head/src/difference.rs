@@ -51,11 +51,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// The document with this key, which must not be below that of an earlier call.
-    pub async fn get(&mut self, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
-        self.get_from(&mut Prefetch::default(), key).await
-    }
-
-    /// Like [`Lookup::get`], with the blocks that `prefetch` has.
+    /// It reads only the blocks that `prefetch` lacks.
     pub async fn get_from(&mut self, prefetch: &mut Prefetch, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
         prefetch.advance_to(key).await;
 
