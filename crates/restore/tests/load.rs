@@ -446,7 +446,7 @@ fn a_load_may_run_on_any_thread() {
     let _ = start;
 }
 
-/// Compares `crates/point/src/routing/hash.rs` with the server, which returns the key of a hashed index with `returnKey`.
+/// Compares `crates/oplog/src/key/hash.rs` with the server, which returns the key of a hashed index with `returnKey`.
 #[tokio::test]
 async fn hashed_shard_keys_are_those_of_the_server() {
     use bson::spec::BinarySubtype;
