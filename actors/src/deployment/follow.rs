@@ -45,23 +45,23 @@ impl Followers {
         let ended = self.0.keys().copied().filter(|id| !wanted.contains(id)).collect();
         self.0.retain(|id, _| wanted.contains(id));
 
-        for (turn, id) in (1..).zip(wanted) {
-            let (link, _) = self.0.entry(id).or_insert_with(|| {
+        for (offset, id) in (1..).zip(wanted) {
+            let (actor, _) = self.0.entry(id).or_insert_with(|| {
                 // The head and the restores of the replica set keep their thread, if there are enough.
                 let lane = match owned.lane {
-                    Lane::Data(own) => Lane::Data(own + turn),
+                    Lane::Data(own) => Lane::Data(own + offset),
                     other => other,
                 };
-                let link = ActorRef::new(&set.ctx.host);
+                let actor = ActorRef::new(&set.ctx.host);
                 let child = parent.supervise::<FollowActor>(
                     lane,
                     Subject::Set(set.id.clone()),
-                    &link,
+                    &actor,
                     (set.clone(), id, sources.clone()),
                 );
-                (link, child)
+                (actor, child)
             });
-            link.hint(Wake);
+            actor.hint(Wake);
         }
         ended
     }

@@ -1,4 +1,7 @@
 //! Followers start, advance, resume and are promoted.
+//!
+//! A follower *pins* images, which keeps them from expiry: `Restore::uses` has those for the point in time of its target, and
+//! `Following::ahead` those for the end of its open step. `store` chooses both again after each change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +60,8 @@ pub(super) fn check_room(state: &State, set: &ReplicaSetId, new: &Following) -> 
     Ok(())
 }
 
-fn has_same_mark(one: &Following, other: &Following) -> bool {
-    one.mark.is_some() && one.mark == other.mark
+fn has_same_mark(following: &Following, other: &Following) -> bool {
+    following.mark.is_some() && following.mark == other.mark
 }
 
 /// Cancels the followers that a new one continues, since two would keep taking the mark from each other.
@@ -121,9 +124,9 @@ fn images_before(
             Phase::Complete => Vec::from_iter(record.images()),
             _ => Vec::new(),
         };
-        let kept = restore.uses.get(set).into_iter().chain(following.ahead.get(set));
+        let pinned = restore.uses.get(set).into_iter().chain(following.ahead.get(set));
 
-        let newest = kept
+        let newest = pinned
             .chain(of_head)
             .chain(of_snapshots)
             .filter(|image| image.at.ts <= point)
@@ -133,7 +136,7 @@ fn images_before(
     images
 }
 
-/// Lets the images of followers expire that are too far behind. It needs no owner, since that may be what hangs.
+/// Unpins the images of followers that are too far behind. It does not wait for a report, since the owner may be what hangs.
 pub(super) fn release_overdue(state: &mut State) {
     let Some(now_ms) = state.expiry_time_ms else { return };
 
@@ -141,6 +144,7 @@ pub(super) fn release_overdue(state: &mut State) {
         let Some(following) = &mut restore.following else {
             continue;
         };
+        // When the target should have been at its present point in time.
         let due_s = following.at.map_or(0, |at| {
             i64::from(at.seconds()).saturating_add_unsigned(following.delay_s)
         });
@@ -209,6 +213,7 @@ fn promote(state: &mut State, id: u64, promotion: Promotion, request_json: &str)
     Ok(Response::Done)
 }
 
+/// Lets a failed or cancelled follower run again, if its replica set still exists and there is room.
 fn run_again(state: &mut State, restore: &mut Restore, following: &mut Following) -> Result<(), Response> {
     replica_sets::find(state, &restore.replica_set)?;
     check_room(state, &restore.replica_set, following)?;

@@ -12,7 +12,7 @@ use crate::records::restores::{PinnedImage, RestoreProgress};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum FollowCommand {
-    /// Records a restore like `CreateRestore`, and cancels an earlier one that has the same mark.
+    /// Records a restore with the fields of `CreateRestore` and with `following`. It cancels earlier followers with the same mark.
     Start {
         token: u64,
         set: ReplicaSetId,
@@ -21,7 +21,7 @@ pub enum FollowCommand {
         uses: BTreeMap<ReplicaSetId, PinnedImage>,
         following: Box<Following>,
     },
-    /// Records the owner's progress, and keeps the images that the target needs now.
+    /// Records the progress of the owner in `epoch`, and where the target stands. It keeps the images that the target needs now.
     Report {
         id: u64,
         epoch: Epoch,

@@ -8,7 +8,7 @@ use crate::records::holds::Hold;
 use crate::records::restores::{Restore, RestoreState};
 use crate::state::State;
 
-/// The followers that run or have failed, with their numbers. Users rely on these.
+/// The followers that run or have failed, with their numbers. Nobody has cancelled them, so users still count on their targets.
 pub fn current(state: &State) -> impl Iterator<Item = (u64, &Restore, &Following)> {
     state.restores.iter().filter_map(|(id, restore)| {
         let following = restore.following.as_ref()?;

@@ -4,6 +4,13 @@
 //! then holds only documents of the end, so no unique index and no cap can reject the inserts, and nothing here knows of either.
 //!
 //! Each document is read from the target before it is written. So a repeated step writes only what is still missing.
+//!
+//! ```text
+//! add            collects an `Edit` for each changed key
+//! resolve_edits  reads the target's documents for them; `queue_writes` compares each with the wanted one
+//! send_batch     writes the deletions and replacements, while the inserts wait in a spool
+//! finish         writes the inserts
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +48,7 @@ impl Verdict {
     pub(crate) fn or_reload(self) -> Result<(), Setback> {
         match self {
             Verdict::Accepted => Ok(()),
-            Verdict::Rejected(why) => Err(Setback::Reload(why)),
+            Verdict::Rejected(reason) => Err(Setback::Reload(reason)),
         }
     }
 }
@@ -49,30 +56,36 @@ impl Verdict {
 /// What becomes of the document with one key.
 struct Edit<'a> {
     key: DocumentKey,
-    /// Any document with its `_id`.
-    like: Bytes,
+    /// Any document with that `_id`, from which the query is built.
+    with_id: Bytes,
     outcome: Outcome<'a>,
 }
 
+/// The document at the end of the step.
 enum Outcome<'a> {
+    /// It was read from the backup; `None` if it is deleted.
     Known(Option<Bytes>),
-    /// It follows from the target's document.
+    /// It results from applying these oplog records to the target's document.
     Recorded(&'a NewRecords<'a>, PartRecords),
 }
 
 /// Writes the changes of one collection.
 pub(crate) struct Writer<'a> {
     target: &'a Claimed,
+    /// The end of the step.
     to: &'a Point,
     item: &'a Item,
+    /// The collection in the backup.
     data: &'a PointInTimeCollection,
+    /// The collection at the target.
     collection: DataCollection,
     /// The edits whose documents are not read yet.
     unread: Vec<Edit<'a>>,
     unread_bytes: usize,
+    /// The deletions and replacements that are not sent yet.
     batch: Batch,
     batch_bytes: usize,
-    /// By their place in a capped collection, and then by their key.
+    /// The documents to insert, sorted by their order in a capped collection, and then by their key.
     inserts: Spool,
 }
 
@@ -106,27 +119,28 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The target must have exactly the documents from which the records lead on.
-    pub async fn apply_records(mut self, all: &'a NewRecords<'a>) -> Result<(), Setback> {
-        for (key, records) in all.by_key() {
-            let like = id_of(&key).ok_or_else(|| Setback::Reload("no query finds one of its _id values".to_owned()))?;
+    /// Applies the oplog records of the step. The target must have exactly the documents of the step's beginning.
+    pub async fn apply_records(mut self, new_records: &'a NewRecords<'a>) -> Result<(), Setback> {
+        for (key, records) in new_records.by_key() {
+            let with_id =
+                id_of(&key).ok_or_else(|| Setback::Reload("no query finds one of its _id values".to_owned()))?;
             self.add(Edit {
                 key,
-                like,
-                outcome: Outcome::Recorded(all, records),
+                with_id,
+                outcome: Outcome::Recorded(new_records, records),
             })
             .await?;
         }
         self.finish().await
     }
 
-    /// The target may have anything for the documents that differ between the end of the step and one of these points.
+    /// Writes each document that differs between the end of the step and any of `origins`, whatever the target has for it.
     pub async fn copy_differences(mut self, origins: &[&Point]) -> Result<(), Setback> {
         for origin in origins {
             self.add_differences(origin).await?;
             // The next origin may name the same keys.
-            self.read().await?;
-            self.send().await?;
+            self.resolve_edits().await?;
+            self.send_batch().await?;
         }
         self.finish().await
     }
@@ -136,6 +150,7 @@ impl<'a> Writer<'a> {
         let mut differences = Differences::new(&data.namespace, &from.dataset, &to.dataset)?;
         let mut all_shards = to.dataset.by_key(&data.namespace)?;
 
+        // The edits for one key of the backup: by the key at the target, a document with that `_id` and the wanted document.
         let mut edits = BTreeMap::new();
         while let Some(difference) = differences.next().await.map_err(|error| to.read_error(data, error))? {
             // A mask may give the two sides different keys. A document on which its rule fails was never written.
@@ -161,10 +176,10 @@ impl<'a> Writer<'a> {
                 let new = Bytes::copy_from_slice(&new);
                 edits.insert(key_of(&new)?, (new.clone(), Some(new)));
             }
-            for (key, (like, wanted)) in std::mem::take(&mut edits) {
+            for (key, (with_id, wanted)) in std::mem::take(&mut edits) {
                 self.add(Edit {
                     key,
-                    like,
+                    with_id,
                     outcome: Outcome::Known(wanted),
                 })
                 .await?;
@@ -174,49 +189,57 @@ impl<'a> Writer<'a> {
     }
 
     async fn add(&mut self, edit: Edit<'a>) -> Result<(), Setback> {
-        self.unread_bytes += edit.like.len();
+        self.unread_bytes += edit.with_id.len();
         self.unread.push(edit);
-        let has_enough_singles = !Claimed::reads_lists(self.item) && self.unread.len() >= limits::steps::SINGLE_READS;
+        let has_enough_singles =
+            !Claimed::can_read_many_ids(self.item) && self.unread.len() >= limits::steps::SINGLE_READS;
         if has_enough_singles || is_full(self.unread.len(), self.unread_bytes) {
-            self.read().await?;
+            self.resolve_edits().await?;
         }
         Ok(())
     }
 
+    /// Reads the target's documents for the waiting edits, and queues their writes.
+    ///
     /// A reply may be cut short by its size, so only an empty one, or one about a single `_id`, proves an absence.
-    async fn read(&mut self) -> Result<(), Setback> {
+    async fn resolve_edits(&mut self) -> Result<(), Setback> {
         self.unread_bytes = 0;
         let mut lists = vec![std::mem::take(&mut self.unread)];
         while let Some(edits) = lists.pop() {
             if edits.is_empty() {
                 continue;
             }
-            let like = Vec::from_iter(edits.iter().map(|edit| edit.like.clone()));
-            let per_request = if Claimed::reads_lists(self.item) { like.len() } else { 1 };
-            let found = self.find(&like, per_request).await?;
+            let with_id = Vec::from_iter(edits.iter().map(|edit| edit.with_id.clone()));
+            let per_request = if Claimed::can_read_many_ids(self.item) {
+                with_id.len()
+            } else {
+                1
+            };
+            let found = self.find(&with_id, per_request).await?;
 
             let is_complete = found.is_empty() || per_request == 1;
-            let mut open = Vec::new();
+            let mut unanswered = Vec::new();
             for edit in edits {
                 match found.get(&edit.key).cloned() {
-                    None if !is_complete => open.push(edit),
-                    present => self.edit(edit, present).await?,
+                    None if !is_complete => unanswered.push(edit),
+                    present => self.queue_writes(edit, present).await?,
                 }
             }
 
-            // The reply had only documents whose `_id` is equal by the collation, and would have them again.
-            if open.len() == like.len() {
-                lists.push(open.split_off(like.len() / 2));
+            // No edit was answered: the reply had only documents whose `_id` is equal by the collation. The same request would get
+            // them again, so the list is halved.
+            if unanswered.len() == with_id.len() {
+                lists.push(unanswered.split_off(with_id.len() / 2));
             }
-            lists.push(open);
+            lists.push(unanswered);
         }
         Ok(())
     }
 
-    async fn find(&self, like: &[Bytes], per_request: usize) -> Result<BTreeMap<DocumentKey, Bytes>, FollowError> {
+    async fn find(&self, with_id: &[Bytes], per_request: usize) -> Result<BTreeMap<DocumentKey, Bytes>, FollowError> {
         let mut requests = Vec::new();
-        for some in like.chunks(per_request) {
-            requests.push(self.target.read(&self.collection, some));
+        for chunk in with_id.chunks(per_request) {
+            requests.push(self.target.read(&self.collection, chunk));
         }
 
         let replies = futures::future::try_join_all(requests).await?;
@@ -227,30 +250,32 @@ impl<'a> Writer<'a> {
             .collect()
     }
 
-    /// The document at the end of the step, and its place if that is new.
+    /// The document at the end of the step, and its order in a capped collection if that is new.
     async fn wanted(&self, edit: Edit<'a>, present: Option<&Bytes>) -> Result<(Option<Bytes>, CappedOrder), Setback> {
         let applied = match edit.outcome {
             Outcome::Known(wanted) => return Ok((wanted, CappedOrder::None)),
-            Outcome::Recorded(all, records) => all.apply(present, &records),
+            Outcome::Recorded(new_records, records) => new_records.apply(present, &records),
         };
-        let (documents, places): (Vec<Bytes>, Vec<CappedOrder>) = match applied {
+        let (documents, capped_orders): (Vec<Bytes>, Vec<CappedOrder>) = match applied {
             Some(after) => after.into_iter().unzip(),
             None if self.data.is_capped() => {
                 return Err(Setback::Reload("an update does not fit its document".to_owned()));
             }
+            // The records do not fit the target's document, so the result is read from the backup.
             None => (
                 self.to.dataset.by_key(&self.data.namespace)?.get(&edit.key).await?,
                 Vec::new(),
             ),
         };
-        let place = places.first().copied().unwrap_or(CappedOrder::None);
-        Ok((self.to.restored(self.data, documents)?, place))
+        let capped_order = capped_orders.first().copied().unwrap_or(CappedOrder::None);
+        Ok((self.to.restored(self.data, documents)?, capped_order))
     }
 
-    async fn edit(&mut self, edit: Edit<'a>, present: Option<Bytes>) -> Result<(), Setback> {
-        let (wanted, place) = self.wanted(edit, present.as_ref()).await?;
-        let keeps_place = place == CappedOrder::None;
-        if keeps_place && wanted == present {
+    /// Queues the writes that turn `present`, the target's document, into the wanted one.
+    async fn queue_writes(&mut self, edit: Edit<'a>, present: Option<Bytes>) -> Result<(), Setback> {
+        let (wanted, capped_order) = self.wanted(edit, present.as_ref()).await?;
+        let keeps_order = capped_order == CappedOrder::None;
+        if keeps_order && wanted == present {
             return Ok(());
         }
 
@@ -258,7 +283,7 @@ impl<'a> Writer<'a> {
             self.make_room(present.len().max(wanted.as_ref().map_or(0, Bytes::len)))
                 .await?;
             if let Some(wanted) = &wanted
-                && keeps_place
+                && keeps_order
             {
                 // No update changes a bucket, or the type of an `_id`.
                 if self.item.kind != Kind::TimeSeries && raw::id_of(&present).ok() == raw::id_of(wanted).ok() {
@@ -273,25 +298,25 @@ impl<'a> Writer<'a> {
         }
 
         match wanted {
-            Some(wanted) => self.insert_later(wanted, place).await,
+            Some(wanted) => self.insert_later(wanted, capped_order).await,
             None => Ok(()),
         }
     }
 
-    async fn insert_later(&mut self, document: Bytes, place: CappedOrder) -> Result<(), Setback> {
-        let order = [&place.number().to_be_bytes()[..], key_of(&document)?.as_bytes()].concat();
-        Ok(self.inserts.push(order, document.to_vec()).await?)
+    async fn insert_later(&mut self, document: Bytes, capped_order: CappedOrder) -> Result<(), Setback> {
+        let sort_key = [&capped_order.number().to_be_bytes()[..], key_of(&document)?.as_bytes()].concat();
+        Ok(self.inserts.push(sort_key, document.to_vec()).await?)
     }
 
     async fn make_room(&mut self, bytes: usize) -> Result<(), Setback> {
         if is_full(self.batch.documents(), self.batch_bytes + bytes) {
-            self.send().await?;
+            self.send_batch().await?;
         }
         self.batch_bytes += bytes;
         Ok(())
     }
 
-    async fn send(&mut self) -> Result<(), Setback> {
+    async fn send_batch(&mut self) -> Result<(), Setback> {
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let verdict = self.target.write(self.item, &self.collection, &batch).await?;
@@ -299,6 +324,7 @@ impl<'a> Writer<'a> {
             return verdict.or_reload();
         }
 
+        // A replacement may collide in a unique index with a document that has yet to change. So it becomes a deletion and an insert.
         for (present, wanted) in std::mem::take(&mut batch.replaced) {
             batch.deleted.push(present);
             self.insert_later(wanted, CappedOrder::None).await?;
@@ -310,8 +336,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn finish(mut self) -> Result<(), Setback> {
-        self.read().await?;
-        self.send().await?;
+        self.resolve_edits().await?;
+        self.send_batch().await?;
 
         let Writer {
             target,
@@ -321,7 +347,7 @@ impl<'a> Writer<'a> {
             inserts,
             ..
         } = self;
-        let mut expected = if data.is_capped() {
+        let mut expected_count = if data.is_capped() {
             target.count(&item.to).await?
         } else {
             0
@@ -337,7 +363,7 @@ impl<'a> Writer<'a> {
             if std::mem::replace(&mut last, document.clone()) == document {
                 continue;
             }
-            expected += 1;
+            expected_count += 1;
 
             if is_full(batch.documents(), bytes + document.len()) {
                 target
@@ -352,7 +378,7 @@ impl<'a> Writer<'a> {
         target.write(item, &collection, &batch).await?.or_reload()?;
 
         // Documents that have grown can exceed the cap, and an insert then evicts some that the source still has.
-        if data.is_capped() && target.count(&item.to).await? != expected {
+        if data.is_capped() && target.count(&item.to).await? != expected_count {
             return Err(Setback::Reload(
                 "its cap has evicted other documents than at the source".to_owned(),
             ));

@@ -1,4 +1,11 @@
 //! A follower: the claim of one target, and the choice of its next step.
+//!
+//! The mark has `at`, where the last step has ended, and `to` while a step is open. After an interruption, each document of the
+//! target may be as either point has it. [`Follower::advance`] then takes the first of these ways that works:
+//!
+//! 1. It repeats the open step.
+//! 2. It *abandons* that step for one to the new goal, which writes whatever differs from `at` or from an abandoned end.
+//! 3. It takes a step without a known beginning, which compares digests and reloads the collections that differ.
 
 use std::sync::Arc;
 
@@ -65,12 +72,19 @@ pub fn check_request(request: &RestoreRequest) -> Result<(), RequestError> {
     Err(RequestError::invalid(message))
 }
 
+/// Whether a step is new, or is the open step of the mark.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Repeated,
+}
+
 /// Moves one target. After any error but [`FollowError::NotYet`], and after a dropped call, it must be replaced.
 pub struct Follower {
     pub(crate) target: Claimed,
     pub(crate) ledger: Ledger,
     pub(crate) watcher: Arc<dyn Watcher>,
-    /// The point at which the last step has ended, while it is open.
+    /// The backup at the end of the last step; `None` if it is not opened yet, or cannot serve as the beginning of the next.
     pub(crate) point: Option<Point>,
     order: Order,
     scratch: Arc<dyn Blocks>,
@@ -173,7 +187,7 @@ impl Follower {
         }
 
         if let Some(open) = self.mark().to.clone() {
-            if self.close(subject, open, goal).boxed().await? {
+            if self.finish_open_step(subject, open, goal).boxed().await? {
                 return Ok(());
             }
             // The target is somewhere between two points, so only digests can tell what it has.
@@ -181,17 +195,17 @@ impl Follower {
         }
 
         let to = self.points(subject).towards(self.point.as_ref(), goal).boxed().await?;
-        self.move_to(subject, &to, &[], false).boxed().await?;
+        self.move_to(subject, &to, &[], Attempt::First).boxed().await?;
         self.point = Some(to);
         Ok(())
     }
 
     /// Repeats the open step, or else abandons it for one to `goal`. Returns `false` if the backup allows neither.
-    async fn close(&mut self, subject: &Subject, open: Position, goal: Ts) -> Result<bool, FollowError> {
-        let mut ends = Vec::new();
+    async fn finish_open_step(&mut self, subject: &Subject, open: Position, goal: Ts) -> Result<bool, FollowError> {
+        let mut abandoned = Vec::new();
         for position in self.mark().abandoned.clone() {
             match self.points(subject).reopen(&position, self.point.as_ref()).await? {
-                Some(end) => ends.push(end),
+                Some(end) => abandoned.push(end),
                 None => return Ok(false),
             }
         }
@@ -200,11 +214,11 @@ impl Follower {
         };
 
         let has_other_goal = goal != open.ts && self.at().is_some();
-        let can_abandon = has_other_goal && self.point.is_some() && ends.len() < steps::ABANDONED_MAX;
+        let can_abandon = has_other_goal && self.point.is_some() && abandoned.len() < steps::ABANDONED_MAX;
         // The open step may build an index for hours, which a promotion to an earlier point would only drop.
         let is_needless = can_abandon && goal < open.ts && self.mark().phase == Phase::Promoting;
         if !is_needless {
-            match self.move_to(subject, &end, &ends, true).boxed().await {
+            match self.move_to(subject, &end, &abandoned, Attempt::Repeated).boxed().await {
                 Ok(()) => {
                     self.point = Some(end);
                     return Ok(true);
@@ -224,9 +238,9 @@ impl Follower {
             return Ok(false);
         }
 
-        ends.push(end);
+        abandoned.push(end);
         let to = self.points(subject).towards(None, goal).boxed().await?;
-        match self.move_to(subject, &to, &ends, false).boxed().await {
+        match self.move_to(subject, &to, &abandoned, Attempt::First).boxed().await {
             Err(FollowError::Backup(_)) => return Ok(false),
             moved => moved?,
         }
@@ -234,13 +248,15 @@ impl Follower {
         Ok(true)
     }
 
+    /// Makes one attempt at the step from `self.point` to `to`. The caller then updates `self.point`.
     async fn move_to(
         &mut self,
         subject: &Subject,
         to: &Point,
         abandoned: &[Point],
-        is_repeated: bool,
+        attempt: Attempt,
     ) -> Result<(), FollowError> {
+        // A step would drop a collection that only seems to be missing. The first load has nothing to drop.
         if let Some(doubt) = to.doubts.first()
             && self.at().is_some()
         {
@@ -248,6 +264,7 @@ impl Follower {
         }
         self.require_version(to).await?;
 
+        let is_repeated = attempt == Attempt::Repeated;
         let step = Step {
             target: &self.target,
             watcher: &*self.watcher,

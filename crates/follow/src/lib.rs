@@ -1,5 +1,9 @@
 //! Keeps a target at a recent point in time of a backup, and promotes it to an ordinary database. Begin with [`Follower`].
 //!
+//! A *step* moves the target from one point in time to another. It is *open* from its first write until its last. The *mark* is a
+//! document at the target that says where it stands. The *ledger* is the mark, the list of what the follower has created, and the
+//! cursor of a load. A process *claims* the mark before it writes, which locks out every earlier process.
+//!
 //! * `mark`: where a target stands; `owned`: what the follower has created there; `plan`: what a step does with each name. All pure.
 //! * `point`: a point in time as the target should have it; `points` opens one, or derives it from the one before.
 //! * `step` moves the target: `documents` writes what has changed, and `loading` hands whole collections to the loader.

@@ -1,4 +1,8 @@
 //! Hands whole collections, and the building of indexes, to the loader of ordinary restores.
+//!
+//! The loader resumes from a `Cursor`, which has the stage of each collection. This file steers it by setting those stages: a
+//! collection that is `Done` is skipped, and one that is `Counted` gets only what follows its documents, such as indexes.
+//! *State collections* are those that MongoDB keeps beside an encrypted collection.
 
 use async_trait::async_trait;
 use headwater_point::naming::{Chosen, Item};
@@ -46,7 +50,7 @@ pub(crate) async fn load_new(
         }
     }
 
-    let mut cursor = beside_state(ledger.cursor.clone(), &chosen);
+    let mut cursor = skip_unchosen_state(ledger.cursor.clone(), &chosen);
     for item in &chosen.items {
         // An earlier attempt may have passed over a state collection that this one has to load.
         if item.owner.is_some() && ledger.owned[&item.to].identity.is_none() {
@@ -95,8 +99,8 @@ pub(crate) async fn load_new(
     Ok(remarks)
 }
 
-/// Tells the loader that the other state collections of encrypted items are ours. It would take them for those of an older one.
-fn beside_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
+/// Marks the state collections that are not to be loaded as done. The loader would take them for leftovers of an older collection.
+fn skip_unchosen_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
     for state in chosen.items.iter().flat_map(Item::state_collections) {
         if chosen.items.iter().all(|item| item.to != state) {
             cursor.set(&state, Stage::Done { documents: 0, bytes: 0 });
@@ -119,20 +123,20 @@ pub(crate) async fn complete(
     chosen: &Chosen,
     owned: &mut [Owned],
 ) -> Result<Loaded, FollowError> {
-    let mut cursor = beside_state(Cursor::default(), chosen);
-    for one in owned.iter() {
-        let stage = if one.shape.form.is_view() || !one.is_current() {
+    let mut cursor = skip_unchosen_state(Cursor::default(), chosen);
+    for entry in owned.iter() {
+        let stage = if entry.shape.form.is_view() || !entry.is_current() {
             Stage::Done { documents: 0, bytes: 0 }
         } else {
             Stage::Counted {
                 documents: 0,
                 bytes: 0,
-                uuid: one.identity.clone(),
+                uuid: entry.identity.clone(),
             }
         };
-        cursor.set(&one.name, stage);
-        for (what, why) in &one.left_out {
-            cursor.leave_out(what.clone(), why.clone());
+        cursor.set(&entry.name, stage);
+        for (what, reason) in &entry.left_out {
+            cursor.leave_out(what.clone(), reason.clone());
         }
     }
 
@@ -147,8 +151,8 @@ pub(crate) async fn complete(
     )
     .await?;
     let cursor = last.0.into_inner();
-    for one in owned {
-        one.note_omissions(cursor.left_out());
+    for entry in owned {
+        entry.note_omissions(cursor.left_out());
     }
     Ok(loaded)
 }
@@ -195,7 +199,7 @@ impl Observer for CursorSaver<'_> {
     }
 }
 
-/// For work that is repeated from its beginning after an interruption.
+/// Keeps the cursor in memory only, for work that is repeated from its beginning after an interruption.
 #[derive(Default)]
 struct LastCursor(Mutex<Cursor>);
 

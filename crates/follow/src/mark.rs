@@ -169,6 +169,7 @@ impl Mark {
         let mut mark = match (found, claim) {
             (Some(found), _) if is_own(&found) => found,
             (None, Claim::Begin(_)) => new.clone(),
+            // A newer restore of the same collections inherits the position of an older one.
             (Some(older), Claim::Begin(_)) if older.selects(&new.request) && older.created_ms <= new.created_ms => {
                 Mark {
                     owner: new.owner,

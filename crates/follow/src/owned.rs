@@ -73,7 +73,7 @@ impl Form {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub form: Form,
-    /// Name and UUID in the backup, and all that cannot change in place.
+    /// One fingerprint of the name and UUID in the backup, and of all that cannot change in place. If it differs, a step reloads.
     pub fixed: String,
     pub options: Fingerprints,
     pub indexes: Fingerprints,
@@ -172,7 +172,7 @@ impl Owned {
         }
     }
 
-    /// Takes its own from the omissions of a load, which are named as `db.coll` or as `index a_1 of db.coll`.
+    /// Records those omissions of a load that concern this collection. They are named as `db.coll` or as `index a_1 of db.coll`.
     pub fn note_omissions(&mut self, of_load: &BTreeMap<String, String>) {
         let name = self.name.to_string();
         let ending = format!(" of {name}");

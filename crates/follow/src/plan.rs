@@ -26,11 +26,14 @@ pub(crate) enum Changes {
 /// All that decides about a name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Facts<'a> {
+    /// The ledger's entry, if the follower has created something under the name.
     pub owned: Option<&'a Owned>,
     pub wanted: Wanted<'a>,
     pub changes: Changes,
     pub is_capped: bool,
+    /// Whether a filter or a mask changes its documents.
     pub has_rule: bool,
+    /// The number of this step.
     pub step: u64,
     /// Whether an earlier attempt at this step, or an abandoned step, may have written something.
     pub is_repeated: bool,

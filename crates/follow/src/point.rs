@@ -32,6 +32,7 @@ pub(crate) struct Member {
     pub data: Arc<PointInTimeData>,
     /// The image whose blocks it reads.
     pub base: Base,
+    /// The position up to which the oplog is applied to that image.
     pub until: Ts,
     pub lineage: Lineage,
 }
@@ -50,6 +51,7 @@ pub(crate) struct Followed {
     pub shape: Shape,
 }
 
+/// An opened point in time: the beginning or the end of a step.
 pub(crate) struct Point {
     pub position: Position,
     pub members: Members,
@@ -57,6 +59,7 @@ pub(crate) struct Point {
     pub dataset: Dataset,
     /// The documents in their order, after the rules.
     pub source: Arc<dyn Source>,
+    /// The same as `source`, if the request has rules.
     pub ruled: Option<Arc<Ruled>>,
     /// The version of the backup's servers.
     pub version: String,
@@ -68,8 +71,11 @@ pub(crate) struct Point {
     pub doubts: Vec<String>,
     /// The documents before the rules.
     raw: Arc<dyn Source>,
+    /// The backup's own filter of namespaces.
     filter: NamespaceFilter,
+    /// The collections that the backup has only in part.
     uncopied: BTreeSet<Namespace>,
+    /// Where the readers of `source` note each `_id` that they meet on two shards.
     repeated_ids: Skipped,
 }
 
@@ -123,8 +129,10 @@ impl Point {
             .iter()
             .map(|(id, member)| (id.clone(), member.lineage))
             .collect();
-        let partial = collections.iter().filter(|one| one.is_partial);
-        let uncopied = partial.map(|one| one.namespace.as_users_see().into_owned()).collect();
+        let partial = collections.iter().filter(|collection| collection.is_partial);
+        let uncopied = partial
+            .map(|collection| collection.namespace.as_users_see().into_owned())
+            .collect();
         Ok(Point {
             position: Position { ts, lineages },
             followed: followed(&chosen)?,
@@ -151,7 +159,7 @@ impl Point {
         self.ruled.as_ref().is_some_and(|ruled| ruled.affects(data.uuid))
     }
 
-    /// What the target gets of the documents that have one key.
+    /// The document that the target gets for one key, after the rules. `documents` has one for each shard that has the key.
     pub fn restored(&self, data: &PointInTimeCollection, documents: Vec<Bytes>) -> Result<Option<Bytes>, FollowError> {
         let mut kept = Vec::new();
         for document in documents {
@@ -182,7 +190,7 @@ impl Point {
     pub async fn measure(&self, data: &PointInTimeCollection) -> Result<(Digest, u64), FollowError> {
         let measured = self.measure_in(&*self.source, data).await;
         if matches!(measured, Err(FollowError::Rejected(_))) {
-            // Rules report damage as a failure of their own.
+            // The rules report damage as a rejection too. A read without them tells the two apart.
             self.measure_in(&*self.raw, data)
                 .await
                 .map_err(|error| self.read_error(data, error))?;
@@ -190,7 +198,7 @@ impl Point {
         measured
     }
 
-    /// The errors of the backup name documents by their `_id`, which rules may have to withhold.
+    /// Converts the error of a read. It may quote an `_id`, so a collection with a rule gets a general message instead.
     pub fn read_error(&self, data: &PointInTimeCollection, error: impl Into<FollowError>) -> FollowError {
         match error.into() {
             FollowError::Backup(_) if self.has_rule(data) => {
@@ -240,7 +248,11 @@ fn followed(chosen: &Chosen) -> Result<BTreeMap<Namespace, Followed>, FollowErro
 fn require_complete(catalog: &Catalog<PointInTimeData>, chosen: &Chosen, ts: Ts) -> Result<(), FollowError> {
     for data in chosen.items.iter().filter_map(|item| item.data.as_ref()) {
         let name = &data.namespace;
-        if let Some(why) = catalog.collections.get(name).and_then(|one| one.incomplete.as_ref()) {
+        if let Some(why) = catalog
+            .collections
+            .get(name)
+            .and_then(|collection| collection.incomplete.as_ref())
+        {
             return Err(FollowError::NotYet(format!("{name} is incomplete at {ts}: {why}")));
         }
     }
@@ -255,11 +267,11 @@ fn as_sources(catalog: &Catalog<PointInTimeData>) -> Catalog<dyn Source> {
         data: source(&part.data),
         collection: part.collection.clone(),
     };
-    let resolved = |one: &Resolved<PointInTimeData>| Resolved {
-        definition: one.definition.clone(),
-        table: one.table.clone(),
-        parts: one.parts.iter().map(part).collect(),
-        incomplete: one.incomplete.clone(),
+    let resolved = |collection: &Resolved<PointInTimeData>| Resolved {
+        definition: collection.definition.clone(),
+        table: collection.table.clone(),
+        parts: collection.parts.iter().map(part).collect(),
+        incomplete: collection.incomplete.clone(),
     };
 
     Catalog {
@@ -278,7 +290,7 @@ fn as_sources(catalog: &Catalog<PointInTimeData>) -> Catalog<dyn Source> {
         collections: catalog
             .collections
             .iter()
-            .map(|(name, one)| (name.clone(), resolved(one)))
+            .map(|(name, collection)| (name.clone(), resolved(collection)))
             .collect(),
         doubts: catalog.doubts.clone(),
     }

@@ -1,4 +1,7 @@
 //! Opens points in time. One that lies ahead of an open one is derived from it, which reads only the oplog between them.
+//!
+//! A point has one *member* for each replica set. `advance_members` applies the oplog to the members of the earlier point, and
+//! `open` assembles the new point. It builds each member that could not be advanced from an image.
 
 use std::sync::Arc;
 
@@ -38,7 +41,7 @@ impl Points<'_> {
             return self.open(goal, None, Members::new()).await;
         };
 
-        let (reached, members) = self.advanced(from, goal).await?;
+        let (reached, members) = self.advance_members(from, goal).await?;
         match self.open(reached, None, members).await {
             // Every later step would end at the same unusable point.
             Err(FollowError::NotYet(_)) if reached != goal => self.open(goal, None, Members::new()).await,
@@ -51,7 +54,7 @@ impl Points<'_> {
     pub async fn reopen(&self, position: &Position, from: Option<&Point>) -> Result<Option<Point>, FollowError> {
         let opening = async {
             let members = match from {
-                Some(from) => self.advanced(from, position.ts).await?.1,
+                Some(from) => self.advance_members(from, position.ts).await?.1,
                 None => Members::new(),
             };
             self.open(position.ts, Some(position), members).await
@@ -105,13 +108,16 @@ impl Points<'_> {
         is_newer
     }
 
-    /// Advances the members that can be, all to the same position.
-    async fn advanced(&self, from: &Point, goal: Ts) -> Result<(Ts, Members), FollowError> {
+    /// Advances the members of `from` towards `goal`, and returns the position that they have reached together.
+    ///
+    /// A member stops early if its changes exceed its share of memory, or before an undecided transaction. That lowers `until` for
+    /// all, and the next round advances the others again from `from`. A member whose oplog does not lead there is not advanced.
+    async fn advance_members(&self, from: &Point, goal: Ts) -> Result<(Ts, Members), FollowError> {
         let budget = (steps::CHANGES_BYTES / from.members.len().max(1)).max(steps::CHANGES_OF_MEMBER_MIN_BYTES);
         let mut until = goal;
         let mut members = Members::new();
         loop {
-            let aim = until;
+            let until_before_round = until;
             for set in self.subject.sets() {
                 let is_there = members.get(&set.id).is_some_and(|member| member.until == until);
                 if !is_there
@@ -127,7 +133,7 @@ impl Points<'_> {
                 }
             }
 
-            if until == aim {
+            if until == until_before_round {
                 return Ok((until, members));
             }
             if until <= from.position.ts {
@@ -140,12 +146,12 @@ impl Points<'_> {
         }
     }
 
-    /// `ready` has members that need not be built again if they are at `ts`.
-    async fn open(&self, ts: Ts, exactly: Option<&Position>, ready: Members) -> Result<Point, FollowError> {
+    /// Opens the point at `ts`. A `recorded` position of the mark fixes the incarnations. Members in `ready` are reused if they fit.
+    async fn open(&self, ts: Ts, recorded: Option<&Position>, ready: Members) -> Result<Point, FollowError> {
         let opener = MemberOpener {
             points: self,
             ts,
-            exactly,
+            recorded,
             ready,
             opened: Mutex::default(),
         };
@@ -161,11 +167,11 @@ impl Points<'_> {
     /// The plan in one incarnation, or in the newest that has the position. It may begin with an image that the follower keeps.
     async fn plan(&self, set: &ReplicaSetContext, ts: Ts, only: Option<Incarnation>) -> Result<Plan, RequestError> {
         let (state, record) = set.record()?;
-        let mut all = bases(&state, &set.id, &record);
-        let own = state.restores.get(&self.order.record);
-        let kept = Vec::from_iter(own.into_iter().flat_map(|restore| restore.pinned(&set.id)));
-        for image in kept {
-            if all
+        let mut all_bases = bases(&state, &set.id, &record);
+        let restore = state.restores.get(&self.order.record);
+        let pinned = Vec::from_iter(restore.into_iter().flat_map(|restore| restore.pinned(&set.id)));
+        for image in pinned {
+            if all_bases
                 .iter()
                 .any(|base| base.incarnation == image.incarnation && base.name == image.name)
             {
@@ -173,17 +179,17 @@ impl Points<'_> {
             }
             let mut base = base_of_restore(set, image)?;
             base.damaged_objects = state.damaged_packs(&set.id, base.snapshot.as_ref());
-            all.push(base);
+            all_bases.push(base);
         }
 
         for number in (1..=record.incarnation.0).rev() {
             let incarnation = Incarnation(number);
-            let own = Vec::from_iter(all.iter().filter(|base| base.incarnation == incarnation).cloned());
-            if own.is_empty() || only.is_some_and(|only| only != incarnation) {
+            let candidates = Vec::from_iter(all_bases.iter().filter(|base| base.incarnation == incarnation).cloned());
+            if candidates.is_empty() || only.is_some_and(|only| only != incarnation) {
                 continue;
             }
             let ranges = undamaged(&state, &set.id, oplog_range(set, &state, incarnation).await?);
-            if let Ok(found) = plan(&own, &ranges, incarnation, &Wanted::Position(ts)) {
+            if let Ok(found) = plan(&candidates, &ranges, incarnation, &Wanted::Position(ts)) {
                 return Ok(shortened(&state, &set.id, found));
             }
         }
@@ -191,7 +197,7 @@ impl Points<'_> {
     }
 }
 
-/// No replay crosses a repair, so a plan has exactly those before its image.
+/// The lineage of a plan's result. No replay crosses a repair, so it includes exactly the repairs up to the plan's image.
 fn lineage(set: &ReplicaSetContext, plan: &Plan) -> Lineage {
     let state = set.ctx.control.state();
     let incarnation = plan.incarnation();
@@ -206,7 +212,7 @@ fn lineage(set: &ReplicaSetContext, plan: &Plan) -> Lineage {
     Lineage { incarnation, repaired }
 }
 
-/// `None` if the stored oplog does not lead from a member to `until`.
+/// Applies the oplog to a member, up to `until` or to `budget` bytes of changes. `None` if the stored oplog does not lead there.
 async fn advance(
     set: &ReplicaSetContext,
     old: &Member,
@@ -249,8 +255,10 @@ async fn advance(
 struct MemberOpener<'a> {
     points: &'a Points<'a>,
     ts: Ts,
-    exactly: Option<&'a Position>,
+    recorded: Option<&'a Position>,
+    /// The members that the caller has already.
     ready: Members,
+    /// The members at `ts` that were asked for, which become those of the point.
     opened: Mutex<Members>,
 }
 
@@ -303,7 +311,7 @@ impl Opener for MemberOpener<'_> {
     type Data = PointInTimeData;
 
     async fn plan(&self, set: &ReplicaSetContext, _: &At) -> Result<Plan, RequestError> {
-        let lineage = self.exactly.and_then(|position| position.lineages.get(&set.id));
+        let lineage = self.recorded.and_then(|position| position.lineages.get(&set.id));
         let incarnation = lineage.map(|lineage| lineage.incarnation);
         self.points.plan(set, self.ts, incarnation).await
     }

@@ -1,4 +1,7 @@
 //! Makes a target an ordinary database. Every part can be repeated, and the mark goes last.
+//!
+//! In the phase `Promoting`, the target moves to the goal and may be read back. In `Completing`, it gets what a follower holds
+//! back, such as expiry and accounts. Documents may then expire, so a repeated promotion neither moves nor verifies it again.
 
 use bson::doc;
 use futures::FutureExt;
@@ -146,7 +149,7 @@ impl Follower {
         findings.collections.sort_by(|a, b| a.namespace.cmp(&b.namespace));
         findings.versions.insert(self.target.version().to_owned());
         findings.read_ms = began.elapsed().as_millis() as u64;
-        findings.unchecked = self.kept();
+        findings.unchecked = self.outdated_collections();
 
         self.ledger.save(&self.target, update).await?;
         Ok(read_back::shortened(findings.report()))
@@ -175,7 +178,7 @@ impl Follower {
     }
 
     /// A line for each collection that the backup has stopped showing.
-    fn kept(&self) -> Vec<String> {
+    fn outdated_collections(&self) -> Vec<String> {
         let kept = self.ledger.owned.values().filter(|owned| owned.state == State::Kept);
         kept.flat_map(Owned::omissions).collect()
     }
@@ -184,21 +187,21 @@ impl Follower {
     async fn complete(&self, point: &Point) -> Result<Loaded, FollowError> {
         self.watcher.doing("completing the definitions");
         let mut owned = Vec::new();
-        let mut arming = Vec::new();
+        let mut index_changes = Vec::new();
         for item in &point.chosen.items {
-            let Some(one) = self.ledger.owned.get(&item.to) else {
+            let Some(entry) = self.ledger.owned.get(&item.to) else {
                 continue;
             };
-            if one.is_current() {
-                self.target.bind(one);
-                arming.push(self.arm_indexes(item).boxed());
+            if entry.is_current() {
+                self.target.bind(entry);
+                index_changes.push(self.restore_index_options(item).boxed());
             }
-            owned.push(one.clone());
+            owned.push(entry.clone());
         }
-        concurrently(arming).await?;
+        concurrently(index_changes).await?;
 
         let mut loaded = loading::complete(&self.target, point, &point.chosen, &mut owned).await?;
-        loaded.left_out.extend(self.kept());
+        loaded.left_out.extend(self.outdated_collections());
         if let Some(ruled) = &point.ruled {
             report_validators(&ruled.rules, &self.target.guarded, &mut loaded).await?;
         }
@@ -206,7 +209,7 @@ impl Follower {
     }
 
     /// Gives indexes their expiry and `prepareUnique`. One that cannot change in place is dropped, so that the loader builds it.
-    async fn arm_indexes(&self, item: &Item) -> Result<(), FollowError> {
+    async fn restore_index_options(&self, item: &Item) -> Result<(), FollowError> {
         for index in self.target.plan_of(item).indexes {
             for option in ["expireAfterSeconds", PREPARE_UNIQUE] {
                 let Some((name, value)) = index.get("name").zip(index.get(option)) else {

@@ -160,6 +160,7 @@ impl Standby {
                     return Ok((Claimed::new(self, fence), ledger));
                 }
                 Err(Failure::Other(error)) => return Err(error),
+                // Another process has changed the mark, or its transaction holds it.
                 Err(_) => self.abort_other_transactions().await,
             }
             tokio::time::sleep(CLAIM_PAUSE * attempt).await;
@@ -222,6 +223,7 @@ impl Standby {
 impl Ledger {
     /// Stores all of an update or nothing, at the target and then here.
     pub async fn save(&mut self, target: &Claimed, mut update: Update) -> Result<(), FollowError> {
+        // What is stored already is not written again.
         update.owned.retain(|owned| self.owned.get(&owned.name) != Some(owned));
         update.cursor.take_if(|cursor| *cursor == self.cursor);
         if let Some(mark) = &mut update.mark {

@@ -43,6 +43,7 @@ pub(crate) struct Step<'a> {
     pub abandoned: &'a [Point],
     pub to: &'a Point,
     pub number: u64,
+    /// Whether the mark has this step as open already, so that an earlier attempt may have written a part of it.
     pub is_repeated: bool,
     /// Whether a promotion takes it. It then checks that the target still has every collection, changed or not.
     pub is_of_promotion: bool,
@@ -55,14 +56,15 @@ struct Decision {
     owned: Option<Owned>,
 }
 
-/// Runs several at once. After an error none is started, but none is abandoned either: its write could arrive in the next attempt.
+/// Runs up to `WRITERS` futures at once. After an error it starts no more, but awaits the running ones: the write of a dropped
+/// future could arrive during the next attempt.
 pub(crate) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, FollowError>>>) -> Result<Vec<T>, FollowError> {
     let mut waiting = work.into_iter();
     let mut running = FuturesUnordered::from_iter(waiting.by_ref().take(WRITERS));
     let mut done = Vec::new();
     while let Some(result) = running.next().await {
         match result {
-            Ok(one) => done.push(one),
+            Ok(value) => done.push(value),
             Err(error) => {
                 while running.next().await.is_some() {}
                 return Err(error);
@@ -73,7 +75,7 @@ pub(crate) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, FollowErro
     Ok(done)
 }
 
-fn foreign(name: &Namespace) -> FollowError {
+fn foreign_collection_error(name: &Namespace) -> FollowError {
     FollowError::Rejected(format!(
         "the target has a {name} that the follower has not created, and it is left as it is; rename or drop it there"
     ))
@@ -113,6 +115,7 @@ impl Step<'_> {
         Ok(remarks)
     }
 
+    /// The backup's collection for a name of the target, at the end of the step; `None` for a view.
     fn data(&self, name: &Namespace) -> Option<&PointInTimeCollection> {
         self.to.followed.get(name)?.item.data.as_ref()
     }
@@ -125,12 +128,13 @@ impl Step<'_> {
         }
     }
 
+    /// What is known of the changes of a collection. The origin that tells the least decides.
     fn changes(&self, name: &Namespace) -> Changes {
-        let each = self
+        let by_origin = self
             .origins()
             .into_iter()
             .map(|origin| self.changes_since(origin, name));
-        each.max().unwrap_or(Changes::Unknown)
+        by_origin.max().unwrap_or(Changes::Unknown)
     }
 
     fn changes_since(&self, from: &Point, name: &Namespace) -> Changes {
@@ -186,18 +190,20 @@ impl Step<'_> {
         let decisions = concurrently(deciding).await?;
 
         // A renamed collection is dropped under one name, and loaded under another.
-        let drops = decisions.iter().any(|one| one.action == Action::Drop);
+        let drops_any = decisions.iter().any(|decision| decision.action == Action::Drop);
         for Decision { name, action, .. } in &decisions {
             if matches!(action, Action::Load | Action::Reload) && ledger.mark.at.is_some() {
                 self.require_rule(name, ledger).await?;
             }
-            if *action == Action::Reload || drops && *action == Action::Load {
+            if *action == Action::Reload || drops_any && *action == Action::Load {
                 self.require_readable(name).await?;
             }
         }
         Ok(decisions)
     }
 
+    /// Fails if a new or renamed collection would escape its rule, or if its masks fail.
+    ///
     /// The plan has tried the rules only on the collections that the source had then, under the names that they had.
     async fn require_rule(&self, name: &Namespace, ledger: &Ledger) -> Result<(), FollowError> {
         let Some((ruled, data)) = self.to.ruled.as_ref().zip(self.data(name)) else {
@@ -218,7 +224,7 @@ impl Step<'_> {
         Ok(ruled.try_masks(data.uuid).await?)
     }
 
-    /// The target may have the last copy of documents that the backup has lost.
+    /// Reads the backup of a collection before the target's copy is dropped, which may have documents that the backup has lost.
     async fn require_readable(&self, name: &Namespace) -> Result<(), FollowError> {
         if let Some(data) = self.data(name) {
             self.watcher.doing(&format!("checking the backup of {name}"));
@@ -229,7 +235,7 @@ impl Step<'_> {
 
     async fn require_free(&self, name: &Namespace) -> Result<(), FollowError> {
         match self.target.identify(name, self.to.followed[name].shape.form).await? {
-            Some(_) => Err(foreign(name)),
+            Some(_) => Err(foreign_collection_error(name)),
             None => Ok(()),
         }
     }
@@ -295,7 +301,7 @@ impl Step<'_> {
             return Ok(owned.shape.form == Form::ViewOnBuckets);
         }
         if found != owned.identity {
-            return Err(foreign(&owned.name));
+            return Err(foreign_collection_error(&owned.name));
         }
 
         self.target.bind(owned);
@@ -328,6 +334,7 @@ impl Step<'_> {
         )
     }
 
+    /// Opens the step in the mark, and stores the decisions in the ledger. This is the first write.
     async fn begin(
         &self,
         ledger: &mut Ledger,
@@ -376,6 +383,7 @@ impl Step<'_> {
             .await
     }
 
+    /// Changes a collection in place, or marks it for a reload if that is impossible. Returns its new entry.
     async fn change_or_condemn(&self, mut owned: Owned, action: Action) -> Result<Owned, FollowError> {
         match self.change(&owned, action).boxed().await {
             Ok(()) => owned.shape.options = self.to.followed[&owned.name].shape.options.clone(),
@@ -424,6 +432,7 @@ impl Step<'_> {
         ledger.save(self.target, update).await
     }
 
+    /// Enters the names that are about to be loaded into the ledger.
     async fn claim_names(&self, ledger: &mut Ledger) -> Result<(), FollowError> {
         let mut update = Update::default();
         for (name, followed) in &self.to.followed {

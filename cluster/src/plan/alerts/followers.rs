@@ -17,7 +17,7 @@ pub(super) fn problems(state: &State, threshold_s: u64, now_ms: i64) -> Vec<Prob
         let running_s = u64::try_from(now_ms.saturating_sub(restore.created_ms) / 1000).unwrap_or(0);
         let is_late = match following.lateness_s(now_ms) {
             Some(late_s) => late_s > limit_s,
-            // A first load takes any time.
+            // The first load may take any time, so it counts as late only while it has an error.
             None => restore.error.is_some() && running_s > limit_s,
         };
 

@@ -1,5 +1,16 @@
 //! The actor of one follower. Each has its own, so that it delays no other restore.
+//!
+//! The actor works in *turns*. A turn claims the target or confirms its claim, and moves it by at most one step:
+//!
+//! ```text
+//! following:  choose a goal -> announce it in the control state -> move the target -> report its position
+//! promotion:  the same, until the control state knows that the target has arrived; then
+//!             complete the target -> record the result -> remove the mark -> record the end
+//! ```
+//!
+//! After a failed turn, `setback` decides whether the actor waits, claims the target again, or ends.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -165,7 +176,8 @@ impl Run {
         }
 
         let began = Instant::now();
-        let has_new_order = std::mem::replace(&mut self.promotion, following.promotion) != following.promotion;
+        let has_new_order = self.promotion != following.promotion;
+        self.promotion = following.promotion;
         if has_new_order || began >= self.due {
             self.due = match self.turn(restore, following).await {
                 Ok(interval) => {
@@ -174,7 +186,9 @@ impl Run {
                     began + interval
                 }
                 Err(setback) => {
-                    self.recover(restore, &setback).await?;
+                    if self.recover(restore, &setback).await.is_break() {
+                        return None;
+                    }
                     Instant::now() + self.backoff.next_pause()
                 }
             };
@@ -182,8 +196,8 @@ impl Run {
         Some(self.due.saturating_duration_since(Instant::now()))
     }
 
-    /// Reacts to an error. Returns `None` if that has ended the follower.
-    async fn recover(&mut self, restore: &Restore, setback: &Setback) -> Option<()> {
+    /// Reacts to an error. Breaks once the control state has recorded that the follower has failed.
+    async fn recover(&mut self, restore: &Restore, setback: &Setback) -> ControlFlow<()> {
         let error = setback.to_string();
         if restore.error.as_ref() != Some(&error) {
             tracing::warn!(restore = self.id, error, "a follower is held up");
@@ -195,7 +209,11 @@ impl Run {
         }
 
         match reaction {
-            Reaction::Stop => return self.reporter.fail(error).await.is_err().then_some(()),
+            Reaction::Stop => {
+                if self.reporter.fail(error).await.is_ok() {
+                    return ControlFlow::Break(());
+                }
+            }
             Reaction::Finish => self.promoted = recorded_result(restore),
             Reaction::Wait | Reaction::Reconnect => {
                 self.reporter.set_error(Some(error));
@@ -203,7 +221,7 @@ impl Run {
                 _ = self.reporter.report(None).await;
             }
         }
-        Some(())
+        ControlFlow::Continue(())
     }
 
     /// Checks the target, and takes at most one step. Returns the time from the start of this turn to that of the next.
@@ -248,6 +266,7 @@ impl Run {
         self.promotion.map_or(Purpose::Following, |_| Purpose::Promotion)
     }
 
+    /// Checks that the target is no protected source, and claims it.
     async fn connect(
         &self,
         subject: &Subject,
@@ -303,7 +322,10 @@ impl Run {
         Ok(session)
     }
 
-    /// Loads the target at `first`, or moves it as far as it may go.
+    /// Loads the target at `first`, or moves it as far as it may go. Returns the interval until the next turn.
+    ///
+    /// A goal that cannot be restored yet is remembered in `premature`, and the next turn tries it again instead of a newer one. A
+    /// second failure is a setback, unless the goal is the last point before a loss: the follower then pauses, and keeps trying.
     async fn follow(
         &mut self,
         follower: &mut Follower,
@@ -312,12 +334,12 @@ impl Run {
         first: Ts,
     ) -> Result<Duration, Setback> {
         let mark = follower.mark();
-        let open = mark.to.as_ref().map(|to| to.ts);
+        let open_step_end = mark.to.as_ref().map(|to| to.ts);
         let Some(at) = &mark.at else {
             self.announce(follower, first).await?;
             // No later point can take the place of this one.
             return match self.advance(follower, subject, first).await {
-                Err(Setback::Target(FollowError::NotYet(why))) => Err(FollowError::Backup(why).into()),
+                Err(Setback::Target(FollowError::NotYet(reason))) => Err(FollowError::Backup(reason).into()),
                 outcome => outcome.map(|()| Duration::ZERO),
             };
         };
@@ -332,7 +354,7 @@ impl Run {
             // An open step is finished in any case. The newer goal takes its place only if the backup cannot give its end.
             newest
                 .map(|newest| newest.min(premature.unwrap_or(newest)))
-                .or_else(|obstacle| open.ok_or(obstacle))
+                .or_else(|obstacle| open_step_end.ok_or(obstacle))
         };
 
         let goal = match choose() {
@@ -342,16 +364,18 @@ impl Run {
                     Obstacle::Loss => self.loss(following).map(Milestone::BeforeLoss),
                     _ => None,
                 };
-                self.rest(follower, obstacle.text(), milestone).await?;
+                self.report_idle(follower, obstacle.text(), milestone).await?;
                 return Ok(interval);
             }
         };
-        // It was announced before, and the follower stays paused while it tries again.
-        let retries_before_loss = open.is_none() && premature == Some(goal) && self.loss(following) == Some(goal);
+
+        // Such a goal was announced by an earlier turn. Another announcement would clear the milestone that shows the pause.
+        let retries_before_loss =
+            open_step_end.is_none() && premature == Some(goal) && self.loss(following) == Some(goal);
         if !retries_before_loss {
             self.announce(follower, goal).await?;
         }
-        // Only now this node surely knows the holds that the owners of other shards had placed.
+        // The announcement has brought this node's control state up to date, so it may show a new loss on another shard.
         if choose() != Ok(goal) {
             return Ok(Duration::ZERO);
         }
@@ -360,7 +384,7 @@ impl Run {
         let is_premature = matches!(outcome, Err(Setback::Target(FollowError::NotYet(_))));
         if is_premature && retries_before_loss {
             self.premature = Some(goal);
-            self.rest(follower, Obstacle::Loss.text(), Some(Milestone::BeforeLoss(goal)))
+            self.report_idle(follower, Obstacle::Loss.text(), Some(Milestone::BeforeLoss(goal)))
                 .await?;
             return Ok(interval);
         }
@@ -369,6 +393,7 @@ impl Run {
             self.reporter.report(Some(standing(follower.mark()))).await?;
             return Ok(BACKOFF_MIN);
         }
+
         outcome?;
         Ok(if follower.at() == Some(goal) {
             interval
@@ -417,12 +442,17 @@ impl Run {
 
     async fn advance(&self, follower: &mut Follower, subject: &Subject, goal: Ts) -> Result<(), Setback> {
         self.reporter.during(follower.advance(subject, goal)).await?;
-        Ok(self.rest(follower, "waiting for the next step", None).await?)
+        Ok(self.report_idle(follower, "waiting for the next step", None).await?)
     }
 
     /// Records where the target stands between two steps.
-    async fn rest(&self, follower: &Follower, why: &str, milestone: Option<Milestone>) -> Result<(), RequestError> {
-        self.reporter.doing(why);
+    async fn report_idle(
+        &self,
+        follower: &Follower,
+        activity: &str,
+        milestone: Option<Milestone>,
+    ) -> Result<(), RequestError> {
+        self.reporter.doing(activity);
         self.reporter.set_error(None);
         self.reporter.set_lists(&follower.left_out(), follower.remarks());
 

@@ -1,4 +1,7 @@
 //! Chooses the next point in time of a follower.
+//!
+//! It is the newest restorable point that is old enough for the delay, that the heads have *watched* (checked for sudden losses of
+//! data), and that does not lie after a loss which no user has accepted.
 
 use headwater_cluster::followers::Following;
 use headwater_cluster::sharding::member_of;
@@ -96,6 +99,7 @@ impl Horizon {
             return Err(Obstacle::Loss);
         }
 
+        // The bounds are added one by one, so that the obstacle names the first that leaves no newer point.
         self.newest(Ts::MAX).ok_or(Obstacle::NothingNewer)?;
         self.newest(self.delayed).ok_or(Obstacle::Delay)?;
         let bound = self.delayed.min(self.watched);
@@ -118,7 +122,7 @@ impl Horizon {
     }
 }
 
-/// How far all heads of a subject have looked for losses. None will ever look at the rest of a former shard or incarnation.
+/// How far all heads of a subject have looked for losses. Former shards and syncing replica sets do not count.
 pub(super) async fn watched(sources: &dyn Sources, subject: &Subject) -> Result<Ts, RequestError> {
     let mut least = Ts::MAX;
     for set in subject.sets() {

@@ -24,10 +24,12 @@ pub(super) enum Purpose {
 pub(super) struct Guard {
     name: DeploymentName,
     target: Target,
+    /// The circumstances in which the target was last found to be no source.
     cleared: Option<Circumstances>,
 }
 
-/// Everything on which a verdict rests. The driver reconnects without telling anyone, but a restart or an election raises the term.
+/// The agents are asked again when any of these changes. The driver reconnects without telling anyone, but a restart or an
+/// election raises the term.
 #[derive(PartialEq)]
 struct Circumstances {
     address: String,
@@ -80,7 +82,7 @@ impl Guard {
 
         if circumstances != self.cleared {
             let likeness = sources.compare(&self.target, &server, &self.name).await;
-            judge(&likeness, &self.name, purpose)?;
+            require_no_source(&likeness, &self.name, purpose)?;
             self.cleared = circumstances;
         }
         Ok(())
@@ -97,7 +99,7 @@ impl Guard {
     }
 }
 
-fn judge(likeness: &Likeness, followed: &DeploymentName, purpose: Purpose) -> Result<(), FollowError> {
+fn require_no_source(likeness: &Likeness, followed: &DeploymentName, purpose: Purpose) -> Result<(), FollowError> {
     if let Some(name) = &likeness.source_of {
         return Err(FollowError::Rejected(format!(
             "the target is the source of {name}, and a follower drops collections without asking; choose a server that no \
@@ -128,7 +130,8 @@ mod tests {
                 source_of: source_of.as_ref().map(name),
                 undecided: undecided.iter().map(name).collect(),
             };
-            [Purpose::Following, Purpose::Promotion].map(|purpose| judge(&likeness, &name(&"shop"), purpose).is_ok())
+            [Purpose::Following, Purpose::Promotion]
+                .map(|purpose| require_no_source(&likeness, &name(&"shop"), purpose).is_ok())
         };
 
         assert_eq!(passes(None, &[]), [true, true]);

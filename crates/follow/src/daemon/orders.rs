@@ -38,6 +38,7 @@ pub async fn start(
     sources: &dyn Sources,
     mut order: RestoreOrder,
 ) -> Result<RestoreView, RequestError> {
+    // A repeated order gets the restore that the first one has created.
     if ordered_before(&orders.ctx.control.state(), &orders.name, &order).is_some() {
         return orders.start(order).await;
     }
@@ -52,8 +53,9 @@ pub async fn start(
 /// Lets a paused follower pass the loss that it shows, and no later one. A failed follower tries again.
 pub async fn resume(orders: &Orders, id: u64, restore: &Restore, following: &Following) -> Result<(), RequestError> {
     let state = orders.ctx.control.state();
-    let open = holds::losses(&state, &orders.name).map(|(_, hold)| hold.at);
-    let mut losses: BTreeSet<Ts> = open.filter(|at| following.accepted_losses.contains(at)).collect();
+    // Accepted losses whose holds were released are forgotten.
+    let held = holds::losses(&state, &orders.name).map(|(_, hold)| hold.at);
+    let mut losses: BTreeSet<Ts> = held.filter(|at| following.accepted_losses.contains(at)).collect();
 
     let is_following = restore.state == RestoreState::Running && following.promotion.is_none();
     if is_following && let Some((number, loss)) = following.loss(&state, &orders.name) {
@@ -74,6 +76,7 @@ pub async fn resume(orders: &Orders, id: u64, restore: &Restore, following: &Fol
     .map(drop)
 }
 
+/// Checks a request and its target. Returns the plan and the record of a new follower, or of one that continues at a mark.
 async fn admit(
     orders: &Orders,
     sources: &dyn Sources,
@@ -99,7 +102,7 @@ async fn admit(
             every_s: options.every_seconds,
             delay_s: options.delay_seconds,
             is_cluster: !plan.members.is_empty(),
-            // The plan warns of these.
+            // The plan warns of the losses before its point in time, so the user accepts them with it.
             accepted_losses: plan.after_losses.iter().map(|loss| Ts::from(loss.before)).collect(),
             ..Following::default()
         };
@@ -162,6 +165,7 @@ fn check_continuation(mark: &Mark, request: &RestoreRequest) -> Result<(), Reque
         return Err(FollowError::Promoting.into());
     }
 
+    // The mark's request, but for the fields that may differ or that are compared separately below.
     let comparable = RestoreRequest {
         at: request.at.clone(),
         to: request.to.clone(),
@@ -209,7 +213,7 @@ pub(super) fn followers_of<'a>(state: &'a State, name: &DeploymentName) -> Vec<(
         .collect()
 }
 
-/// The newest follower that has had a mark.
+/// The newest follower that has had this mark.
 pub(super) fn with_mark<'a>(
     state: &'a State,
     name: &DeploymentName,

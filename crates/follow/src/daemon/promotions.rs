@@ -24,7 +24,7 @@ use super::orders::{conflict, continuing, followers_of, options_of, standing, ur
 use crate::{FollowError, Mark, Standby};
 use point::Point;
 
-/// Each waits five seconds for a primary, and an election at the target takes about twelve.
+/// Each attempt waits five seconds for a primary, and an election at the target takes about twelve.
 const CONNECT_ATTEMPTS: u32 = 3;
 
 /// A promotion whose target and point in time are known.
@@ -35,6 +35,7 @@ pub struct Prepared {
     work: Option<Outstanding>,
 }
 
+/// What [`Prepared::order`] still has to record.
 struct Outstanding {
     /// The follower's request, with the connection string, the point in time and `verify` of the promotion.
     request: RestoreRequest,
@@ -59,7 +60,7 @@ pub async fn prepare(
 
     let state = ctx.control.state();
     let Some(mark) = mark else {
-        return repetition(&state, name, &uri, wanted).ok_or_else(|| FollowError::NoMark.into());
+        return earlier_promotion(&state, name, &uri, wanted).ok_or_else(|| FollowError::NoMark.into());
     };
 
     let standing = standing(&mark);
@@ -71,6 +72,7 @@ pub async fn prepare(
         verify: wanted.verify,
         ..mark.request.clone()
     };
+
     if wanted.rules.is_some() {
         request.rules.clone_from(&wanted.rules);
     } else if let Some((id, restore, _)) = known {
@@ -80,6 +82,7 @@ pub async fn prepare(
             stored => request.rules = stored?.request.rules,
         }
     }
+
     if request.rules.as_ref().map(rules::digest) != mark.rules_digest {
         let message = "the promotion needs the very rules with which the target was restored, and their secret; pass the \
                        --rules or --filter of that restore, and no others";
@@ -179,6 +182,7 @@ impl Prepared {
     }
 }
 
+/// Reads the mark of a target. If there is one, it also checks that the target is no protected source.
 async fn read_mark(orders: &Orders, sources: &dyn Sources, uri: &str) -> Result<Option<Mark>, FollowError> {
     let mut attempt = 1;
     let mut guard = loop {
@@ -242,7 +246,7 @@ struct Candidate {
 /// The follower that a request without a target means. One that was promoted while another ran still counts: a repeated command
 /// must not promote that other one.
 fn only_one(name: &DeploymentName, newest_first: &[Candidate]) -> Result<u64, RequestError> {
-    let unpromoted = newest_first.iter().find(|one| one.promoted_ms.is_none());
+    let unpromoted = newest_first.iter().find(|candidate| candidate.promoted_ms.is_none());
     let Some(meant) = unpromoted.or(newest_first.first()) else {
         return Err(not_found(
             "follower",
@@ -261,7 +265,7 @@ fn only_one(name: &DeploymentName, newest_first: &[Candidate]) -> Result<u64, Re
 }
 
 /// The promotion that has removed the mark of a target, if the request asks for nothing else.
-fn repetition(state: &State, name: &DeploymentName, uri: &str, wanted: &PromotionRequest) -> Option<Prepared> {
+fn earlier_promotion(state: &State, name: &DeploymentName, uri: &str, wanted: &PromotionRequest) -> Option<Prepared> {
     let mut all = followers_of(state, name).into_iter();
     let (id, restore, following) = all.find(|(id, restore, _)| stored_uri(*id, restore).as_deref() == Some(uri))?;
     let promotion = following.promotion.filter(|promotion| promotion.has_arrived)?;
@@ -281,7 +285,8 @@ fn repetition(state: &State, name: &DeploymentName, uri: &str, wanted: &Promotio
         behind: None,
         warnings: vec!["the target was promoted already, and stays as it is".to_owned()],
     };
-    (has_succeeded && is_same_point && (promotion.verify || !wanted.verify)).then_some(Prepared { plan, work: None })
+    let is_verified_as_wanted = promotion.verify || !wanted.verify;
+    (has_succeeded && is_same_point && is_verified_as_wanted).then_some(Prepared { plan, work: None })
 }
 
 #[cfg(test)]

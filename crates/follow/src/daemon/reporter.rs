@@ -55,20 +55,21 @@ impl Reporter {
         }
     }
 
-    /// Reports the progress. Afterwards this node's control state has everything that was committed before a new report.
+    /// Submits the progress, unless neither it nor the restore's record has changed since the last report. After a submission, this
+    /// node's control state has every command that was committed before.
     pub async fn report(&self, standing: Option<Standing>) -> Result<(), RequestError> {
         let report = (self.progress.lock().clone(), standing);
-        let outcome = || {
+        let with_current_record = || {
             Some((
                 report.clone(),
                 self.set.ctx.control.state().restores.get(&self.id)?.clone(),
             ))
         };
 
-        let is_known = *self.sent.lock() == outcome();
-        if !is_known {
-            self.submit(report.clone()).await?;
-            *self.sent.lock() = outcome();
+        let is_unchanged = *self.sent.lock() == with_current_record();
+        if !is_unchanged {
+            self.submit(report.0.clone(), standing).await?;
+            *self.sent.lock() = with_current_record();
         }
         Ok(())
     }
@@ -92,7 +93,7 @@ impl Reporter {
 
     pub async fn fail(&self, error: String) -> Result<(), RequestError> {
         self.set_error(Some(error));
-        self.submit((self.ended(RestoreState::Failed), None)).await
+        self.submit(self.ended(RestoreState::Failed), None).await
     }
 
     /// Records the result of a successful promotion while the mark still exists. Without the mark, no later owner could find it out.
@@ -152,7 +153,7 @@ impl Reporter {
             to: None,
             milestone: Some(Milestone::Completed),
         });
-        self.submit((progress, standing)).await
+        self.submit(progress, standing).await
     }
 
     fn ended(&self, state: RestoreState) -> RestoreProgress {
@@ -163,7 +164,7 @@ impl Reporter {
         }
     }
 
-    async fn submit(&self, (progress, standing): Report) -> Result<(), RequestError> {
+    async fn submit(&self, progress: RestoreProgress, standing: Option<Standing>) -> Result<(), RequestError> {
         let id = self.id;
         let epoch = self.set.record()?.1.epoch;
         let command = match standing {

@@ -46,6 +46,7 @@ impl Setbacks {
         let Setback::Target(error) = setback else {
             return Reaction::Wait;
         };
+        // In this state the promotion itself may have removed the mark.
         let was_ending = promotion.is_some_and(|promotion| promotion.has_arrived)
             && phase.is_none_or(|phase| phase == Phase::Completing);
 

@@ -1,4 +1,7 @@
 //! The commands for a target that this process has claimed. Whatever has returned is on a majority of its members.
+//!
+//! Two things protect the target. The fence stops this process once another has claimed the mark. And a collection can be *bound*:
+//! commands for it then carry its UUID, so that they fail if someone has put another collection under its name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +59,7 @@ impl Claimed {
         self.standby.mark().await
     }
 
-    /// How this server gets an item.
+    /// How an item is created and written on a server of this version.
     pub fn plan_of(&self, item: &Item) -> CreatePlan {
         making(item, &item.to, self.features)
     }
@@ -78,7 +81,7 @@ impl Claimed {
         Ok(last.and_then(|last| last.get_timestamp("ts")).ok().map(Ts::from))
     }
 
-    /// The [`Owned::identity`] of what has a name; `None` if the name is free.
+    /// The [`Owned::identity`] of the collection or view that the target has under `name`; `None` if the server lists none.
     pub async fn identify(&self, name: &Namespace, form: Form) -> Result<Option<String>, FollowError> {
         let buckets = Role::Buckets.of(name);
         let mut names = vec![name.coll.as_str()];
@@ -87,9 +90,11 @@ impl Claimed {
         }
 
         let listed = self.guarded.there(&name.db, &names).await?;
-        if let Some(uuid) = listed.iter().find_map(|one| one.uuid.clone()) {
+        if let Some(uuid) = listed.iter().find_map(|entry| entry.uuid.clone()) {
             return Ok(Some(uuid));
         }
+
+        // Only views lack a UUID.
         let Some(view) = listed.into_iter().next() else {
             return Ok(None);
         };
@@ -99,7 +104,7 @@ impl Claimed {
     /// Whether a name has what an interrupted load may have created without recording it: a view, or an empty collection.
     pub async fn is_blank(&self, owned: &Owned) -> Result<bool, FollowError> {
         let listed = self.guarded.there(&owned.name.db, &[&owned.name.coll]).await?;
-        if listed.iter().any(|one| one.kind == "view") {
+        if listed.iter().any(|entry| entry.kind == "view") {
             return Ok(owned.shape.form.is_view());
         }
         Ok(self
@@ -129,23 +134,24 @@ impl Claimed {
         match owned.shape.form {
             // An interrupted drop can leave the buckets without their view.
             Form::TimeSeries => parts.push(Role::Buckets.of(name)),
+            // Servers do not list a view on buckets, so anything that is listed under its name is not ours.
             Form::ViewOnBuckets if self.identify(name, Form::View).await?.is_none() => {
                 // Older servers would drop the buckets with it.
                 let detach = doc! { "collMod": &name.coll, "viewOn": NO_COLLECTION, "pipeline": [] };
-                self.unless_missing(name, detach).await?;
+                self.run_ignoring_missing(name, detach).await?;
                 self.guarded.drop_collection(name).await?;
             }
             _ => {}
         }
 
         self.bind(owned);
-        // Only the writes of buckets name the UUID of a series.
+        // A time series is dropped without its UUID, which `bind` has registered only for writes to its buckets.
         self.fence.uuids.lock().remove(&Role::Buckets.of(name));
         for part in parts {
-            // After a lost reply, the second attempt fails for its UUID.
-            if self.has(owned).await?
+            // After a lost reply the drop is repeated, and fails since its UUID is gone. So an error counts only if the collection stays.
+            if self.still_exists(owned).await?
                 && let Err(error) = self.guarded.drop_collection(&part).await
-                && self.has(owned).await?
+                && self.still_exists(owned).await?
             {
                 return Err(error.into());
             }
@@ -154,16 +160,18 @@ impl Claimed {
         Ok(())
     }
 
-    async fn has(&self, owned: &Owned) -> Result<bool, FollowError> {
+    /// Whether the name still belongs to the very collection or view that the follower has created.
+    async fn still_exists(&self, owned: &Owned) -> Result<bool, FollowError> {
         Ok(owned.identity.is_some() && self.identify(&owned.name, owned.shape.form).await? == owned.identity)
     }
 
     pub async fn drop_index(&self, of: &Namespace, index: Bson) -> Result<(), FollowError> {
-        self.unless_missing(of, doc! { "dropIndexes": &of.coll, "index": index })
+        self.run_ignoring_missing(of, doc! { "dropIndexes": &of.coll, "index": index })
             .await
     }
 
-    async fn unless_missing(&self, name: &Namespace, mut command: Document) -> Result<(), FollowError> {
+    /// Runs a command, and takes a missing collection or index for success.
+    async fn run_ignoring_missing(&self, name: &Namespace, mut command: Document) -> Result<(), FollowError> {
         command.insert("writeConcern", majority());
         match self.guarded.try_run(&name.db, &command).await {
             Err(error) if !matches!(error_code(&error), Some(INDEX_NOT_FOUND | code::NAMESPACE_NOT_FOUND)) => {
@@ -200,13 +208,13 @@ impl Claimed {
     }
 
     /// Whether [`Claimed::read`] finds several documents without a scan.
-    pub fn reads_lists(item: &Item) -> bool {
+    pub fn can_read_many_ids(item: &Item) -> bool {
         !is_clustered(item)
     }
 
-    /// The documents with the `_id`s of these, as many as one reply holds.
-    pub async fn read(&self, from: &DataCollection, like: &[Bytes]) -> Result<Vec<Bytes>, FollowError> {
-        let ids = like
+    /// Reads the target's documents that have the same `_id`s as `documents`, as many as one reply holds.
+    pub async fn read(&self, from: &DataCollection, documents: &[Bytes]) -> Result<Vec<Bytes>, FollowError> {
+        let ids = documents
             .iter()
             .map(|document| id_of(document))
             .collect::<Result<Vec<_>, _>>()?;
@@ -217,7 +225,7 @@ impl Claimed {
         let find = from.reading(doc! {
             "find": &from.name.coll,
             "filter": filter,
-            "batchSize": like.len() as i32 + 1,
+            "batchSize": documents.len() as i32 + 1,
             "singleBatch": true,
             "readConcern": { "level": "local" },
             "maxTimeMS": 0,
@@ -239,11 +247,11 @@ impl Claimed {
         for mut command in commands {
             command.body.append(cstr!("writeConcern"), concern.clone());
             let failure = match self.guarded.run_raw(&command.db, &command.body).await {
-                Ok((reply, false)) => Failure::of_reply(&reply, &command),
-                // The documents of the first attempt would look like a reason to reload.
-                Ok((_, true)) => Some(
+                // A resent write may collide with its own first attempt. That must not count as a rejection, which costs a reload.
+                Ok((_, was_resent)) if was_resent => Some(
                     FollowError::Interrupted(format!("the connection was lost during a write to {}", to.name)).into(),
                 ),
+                Ok((reply, _)) => Failure::of_reply(&reply, &command),
                 Err(error) => Some(Failure::of_error(
                     &self.guarded,
                     &format!("a write to {}", to.name),
@@ -270,8 +278,8 @@ impl Claimed {
         self.set_write_block(true).await?;
 
         // Nobody else would lift a block that stops the follower too, or that has arrived after a promotion.
-        let checked = self.fence.require(&[]).await;
-        let is_harmful = match &checked {
+        let probe = self.fence.probe().await;
+        let is_harmful = match &probe {
             Err(FollowError::Rejected(_)) => true,
             Err(FollowError::Fenced) => self.standby.mark().await?.is_none(),
             _ => false,
@@ -279,7 +287,7 @@ impl Claimed {
         if is_harmful {
             self.set_write_block(false).await?;
         }
-        checked
+        probe
     }
 
     pub async fn allow_writes(&self) -> Result<(), FollowError> {

@@ -27,6 +27,7 @@ pub(super) const JSON: &str = "json";
 pub(crate) struct Update {
     pub mark: Option<Mark>,
     pub owned: Vec<Owned>,
+    /// The names whose entries are removed from the ledger.
     pub forgotten: Vec<Namespace>,
     pub cursor: Option<Cursor>,
 }
@@ -122,8 +123,8 @@ impl Update {
 
         let mut commands = Vec::new();
         for (verb, statements) in [(Verb::Delete, deletions), (Verb::Update, upserts)] {
-            for some in statements.chunks(limits::WRITE_BATCH_DOCUMENTS) {
-                commands.push(Command::on_marks(marks, verb, some)?);
+            for chunk in statements.chunks(limits::WRITE_BATCH_DOCUMENTS) {
+                commands.push(Command::on_marks(marks, verb, chunk)?);
             }
         }
         Ok(commands)
@@ -136,7 +137,7 @@ pub(super) fn id_of(document: &[u8]) -> Result<Bson, FollowError> {
         .map_err(FollowError::unreadable)
 }
 
-/// Only a plain value gets the server's shortcut for `_id`, but a document could be taken for operators.
+/// The filter for one `_id`. A plain value gets the server's fast path, but a document needs `$eq`, or it could pass for operators.
 pub(super) fn by_id(id: Bson) -> Document {
     match id {
         Bson::Document(_) | Bson::Binary(_) => doc! { "_id": { "$eq": id } },
@@ -161,16 +162,16 @@ impl Batch {
         }
 
         let mut updates = Vec::new();
-        let mut joined: Vec<&[u8]> = Vec::new();
+        let mut replaced_together: Vec<&[u8]> = Vec::new();
         for (present, wanted) in &self.replaced {
             match batch::assignment(present, wanted) {
                 Some(statement) => updates.push(statement),
                 None if is_clustered => updates.push(batch::replacement(&query(present)?, wanted, false)),
-                None => joined.push(wanted),
+                None => replaced_together.push(wanted),
             }
         }
-        if !joined.is_empty() {
-            updates.push(batch::replacements(&joined));
+        if !replaced_together.is_empty() {
+            updates.push(batch::replacements(&replaced_together));
         }
 
         // Older servers fill in an empty timestamp when they insert.
@@ -181,6 +182,7 @@ impl Batch {
             }
         }
 
+        // Each command with its statements, and the number of documents that it must write or match.
         let all = [
             (Verb::Delete, &deletions, 0),
             (Verb::Update, &updates, self.replaced.len()),

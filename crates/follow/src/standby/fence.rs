@@ -3,6 +3,12 @@
 //! Every transaction begins by counting up a fence, on the condition that it has this process's claim and count. So it fails after
 //! another claim, after a promotion, on another server, and on one that was set back. Each writer has its own fence, since
 //! transactions that write one document exclude each other.
+//!
+//! ```text
+//! { _id: "fence-0", claim: "RESTORE-CREATED_MS-EPOCH", count: 41 }
+//! ```
+//!
+//! Commands that cannot run in a transaction, such as a drop, are preceded by an empty one: see [`Fence::confirm`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,14 +37,14 @@ use crate::mark::Mark;
 /// The server has aborted a transaction that may succeed at once: `LockTimeout`, `WriteConflict`, `SnapshotUnavailable`,
 /// `NoSuchTransaction`, `TemporarilyUnavailable`.
 const CONTENDED: [i32; 5] = [24, 112, 246, 251, 365];
-/// The next follower finds out what has happened: `CursorNotFound`, `QueryPlanKilled`, `LinearizableReadConcernError`,
+/// Errors after which the target is claimed again: `CursorNotFound`, `QueryPlanKilled`, `LinearizableReadConcernError`,
 /// `CursorKilled`, `TransactionExceededLifetimeLimitSeconds`, `CollectionUUIDMismatch`, `Interrupted`.
 const INTERRUPTED: [i32; 7] = [43, 175, 187, 237, 290, 361, 11601];
-/// Beside those of definitions, what documents can cause: an operation that their collection does not allow, a changed `_id`, a
+/// Errors that the content of documents can cause: an operation that their collection does not allow, a changed `_id`, a
 /// validator, parallel arrays, a transaction that is too large, a mixed schema.
 const OF_DOCUMENTS: [i32; 7] = [code::ILLEGAL_OPERATION, 66, 121, 171, 257, 388, code::MIXED_SCHEMA];
 /// The commands that take `collectionUUID`.
-const NAME_UUIDS: [&[u8]; 7] = [
+const COMMANDS_WITH_UUID: [&[u8]; 7] = [
     b"insert",
     b"update",
     b"delete",
@@ -61,9 +67,11 @@ pub(crate) enum Verdict {
 
 /// Why a write has not succeeded.
 pub(super) enum Failure {
+    /// It has collided with another transaction, and may succeed if it is repeated.
     Contended,
     /// A command has matched too few documents.
     Unmatched,
+    /// The target does not take these documents or this definition.
     Content(String),
     Other(FollowError),
 }
@@ -74,14 +82,14 @@ impl From<FollowError> for Failure {
     }
 }
 
-fn passes(code: i32) -> bool {
+fn is_transient(code: i32) -> bool {
     code::PASSING.contains(&code) || CONTENDED.contains(&code) || INTERRUPTED.contains(&code)
 }
 
 /// The error of a command, for users.
 pub(super) fn error_of(target: &Target, what: &str, error: &Error) -> FollowError {
     let explained = target.error(what, error);
-    if error_code(error).is_some_and(passes) {
+    if error_code(error).is_some_and(is_transient) {
         FollowError::Interrupted(explained.to_string())
     } else {
         explained.into()
@@ -89,12 +97,13 @@ pub(super) fn error_of(target: &Target, what: &str, error: &Error) -> FollowErro
 }
 
 impl Failure {
-    /// A rejection can cost a reload, so an unknown code is none: a full disk or a quota would fail that too.
+    /// Classifies a server's error code. An unknown one is not blamed on the content, since that costs a reload, which a full disk or
+    /// a quota would fail too.
     fn of_code(code: i32) -> Option<Failure> {
         if CONTENDED.contains(&code) {
             return Some(Failure::Contended);
         }
-        let is_assertion = code >= code::ASSERTIONS_FROM && !code::OF_THE_PLACE.contains(&code) && !passes(code);
+        let is_assertion = code >= code::ASSERTIONS_FROM && !code::OF_THE_PLACE.contains(&code) && !is_transient(code);
         let is_of_content = is_assertion || OF_DOCUMENTS.contains(&code) || code::OF_DEFINITIONS.contains(&code);
         is_of_content.then(|| Failure::Content(format!("error {code}")))
     }
@@ -107,6 +116,7 @@ impl Failure {
         known.unwrap_or_else(|| error_of(target, what, error).into())
     }
 
+    /// The failure that the reply to a write reports; `None` if the write has succeeded.
     pub fn of_reply(reply: &Document, command: &Command) -> Option<Failure> {
         let mut errors = reply.get_array("writeErrors").into_iter().flatten();
         let Some(error) = errors.find_map(Bson::as_document) else {
@@ -119,7 +129,7 @@ impl Failure {
             command.db,
             error.get_str("errmsg").unwrap_or_default()
         );
-        let error = if passes(code) {
+        let error = if is_transient(code) {
             FollowError::Interrupted(message)
         } else {
             FollowError::Rejected(message)
@@ -134,7 +144,7 @@ impl Failure {
                     .to_owned(),
             )),
             Failure::Unmatched => Ok(Verdict::Rejected("a document is missing".to_owned())),
-            Failure::Content(why) => Ok(Verdict::Rejected(why)),
+            Failure::Content(reason) => Ok(Verdict::Rejected(reason)),
             Failure::Other(error) => Err(error),
         }
     }
@@ -189,6 +199,7 @@ impl Fence {
         let of_fences = Command::on_marks(&self.marks, Verb::Update, &fences)?;
 
         match self.attempt(&of_mark, &[of_fences]).await {
+            // The mark has changed since it was read, so the caller reads it again.
             Err(Failure::Other(FollowError::Fenced)) => Err(Failure::Contended),
             outcome => outcome,
         }
@@ -196,6 +207,7 @@ impl Fence {
 
     /// Runs commands in one transaction.
     pub async fn transact(&self, commands: &[Command]) -> Result<Verdict, FollowError> {
+        // The first writer that is free runs the transaction.
         let mut locks = Vec::new();
         for writer in &self.writers {
             locks.push(Box::pin(writer.lock()));
@@ -219,7 +231,12 @@ impl Fence {
         Ok(Verdict::Accepted)
     }
 
-    /// The same for commands that the target has no reason to reject. Without any, it checks the claim.
+    /// Checks that this process still has the claim and can write, by a transaction that only counts up a fence.
+    pub async fn probe(&self) -> Result<(), FollowError> {
+        self.require(&[]).await
+    }
+
+    /// Like [`Fence::transact`], for commands that the target has no reason to reject: a rejection is an error.
     pub async fn require(&self, commands: &[Command]) -> Result<(), FollowError> {
         match self.transact(commands).await? {
             Verdict::Accepted => Ok(()),
@@ -235,7 +252,7 @@ impl Fence {
     pub async fn confirm(&self) -> Result<(), FollowError> {
         for _ in 0..CHECK_ATTEMPTS {
             let began = Instant::now();
-            self.require(&[]).await?;
+            self.probe().await?;
             if began.elapsed() <= Duration::from_millis(CHECK_FRESH_MS) {
                 break;
             }
@@ -243,13 +260,14 @@ impl Fence {
         Ok(())
     }
 
+    /// Runs `condition` and then `commands` in one transaction. If `condition` matches no document, this process is fenced.
     async fn attempt(&self, condition: &Command, commands: &[Command]) -> Result<(), Failure> {
         let begun = self.target.begin().await;
         let mut transaction = begun.map_err(|error| error_of(&self.target, "a transaction", &error))?;
 
         for (number, command) in std::iter::once(condition).chain(commands).enumerate() {
             let mut body = command.body.clone();
-            self.name_uuid(&command.db, &mut body);
+            self.append_uuid(&command.db, &mut body);
             let failure = match transaction.run(&command.db, body).await {
                 Ok(reply) => Failure::of_reply(&reply, command),
                 Err(error) => Some(Failure::of_error(
@@ -272,10 +290,10 @@ impl Fence {
     }
 
     /// Makes a command fail if another collection has taken the name.
-    fn name_uuid(&self, db: &str, command: &mut RawDocumentBuf) {
+    fn append_uuid(&self, db: &str, command: &mut RawDocumentBuf) {
         let first = raw::elements(command.as_bytes()).flatten().next();
         let collection = first
-            .filter(|first| NAME_UUIDS.contains(&first.name))
+            .filter(|first| COMMANDS_WITH_UUID.contains(&first.name))
             .and_then(|first| first.str());
         let Some(name) = collection.map(|collection| Namespace::new(db, collection)) else {
             return;
@@ -296,6 +314,7 @@ impl Fence {
         }
     }
 
+    /// Inserts documents for the loader. If the target rejects them and they `may_exist` already, it deletes them and inserts again.
     async fn insert_once(
         &self,
         to: &DataCollection,
@@ -319,7 +338,7 @@ impl Fence {
 #[async_trait]
 impl Guard for Fence {
     async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), String> {
-        self.name_uuid(db, command);
+        self.append_uuid(db, command);
         self.confirm().await.map_err(|error| error.to_string())
     }
 

@@ -29,8 +29,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 #[derive(Default)]
 pub(super) struct Point {
     pub at: Ts,
+    /// For `latest`: why the point may lack writes of the source.
     pub behind: Option<Behind>,
+    /// The losses at the source before the point.
     pub losses: Vec<EarlierLoss>,
+    /// Any other warning.
     pub doubt: Option<String>,
 }
 
@@ -71,16 +74,17 @@ pub(super) async fn choose(
 
     if is_latest {
         point.behind = behind(present.as_ref(), point.at, orders.ctx.now_ms());
-        let judge = || {
+        let check_latest = || {
             let state = orders.ctx.control.state();
             let loss = following.loss(&state, &orders.name).map(|(_, hold)| hold);
             judge_latest(&point, following.at, loss, is_source_lost)
         };
 
-        judge()?;
-        // What the target has was checked before it got there.
+        check_latest()?;
+        // The target's own point in time was checked for losses before the follower moved there.
         let is_watched = following.at == Some(point.at) || until_watched(sources, &subject, point.at).await?;
-        judge()?;
+        // The heads may have found a loss during the wait.
+        check_latest()?;
         if !is_watched {
             point.doubt =
                 Some("no daemon has confirmed that the last changes are free of a loss at the source".to_owned());
@@ -100,6 +104,7 @@ async fn resolve(subject: &Subject, request: &RestoreRequest) -> Result<Point, R
     })
 }
 
+/// How far `at` is behind the source. `present` is `None` if the wait for a lost source has timed out.
 fn behind(present: Option<&Present>, at: Ts, now_ms: i64) -> Option<Behind> {
     match present {
         Some(present) => present.behind(at),
