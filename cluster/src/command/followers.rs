@@ -12,7 +12,8 @@ use crate::records::restores::{PinnedImage, RestoreProgress};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum FollowCommand {
-    /// Records a restore with the fields of `CreateRestore` and with `following`. It cancels earlier followers with the same mark.
+    /// Records a restore with the fields of `CreateRestore` and with `following`. It cancels earlier followers with the
+    /// same mark.
     Start {
         token: u64,
         set: ReplicaSetId,

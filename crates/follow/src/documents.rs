@@ -226,8 +226,8 @@ impl<'a> Writer<'a> {
                 }
             }
 
-            // No edit was answered: the reply had only documents whose `_id` is equal by the collation. The same request would get
-            // them again, so the list is halved.
+            // No edit was answered: the reply had only documents whose `_id` is equal by the collation. The same request
+            // would get them again, so the list is halved.
             if unanswered.len() == with_id.len() {
                 lists.push(unanswered.split_off(with_id.len() / 2));
             }
@@ -324,7 +324,8 @@ impl<'a> Writer<'a> {
             return verdict.or_reload();
         }
 
-        // A replacement may collide in a unique index with a document that has yet to change. So it becomes a deletion and an insert.
+        // A replacement may collide in a unique index with a document that has yet to change. So it becomes a deletion and
+        // an insert.
         for (present, wanted) in std::mem::take(&mut batch.replaced) {
             batch.deleted.push(present);
             self.insert_later(wanted, CappedOrder::None).await?;

@@ -99,7 +99,8 @@ pub(crate) async fn load_new(
     Ok(remarks)
 }
 
-/// Marks the state collections that are not to be loaded as done. The loader would take them for leftovers of an older collection.
+/// Marks the state collections that are not to be loaded as done. The loader would take them for leftovers of an older
+/// collection.
 fn skip_unchosen_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
     for state in chosen.items.iter().flat_map(Item::state_collections) {
         if chosen.items.iter().all(|item| item.to != state) {

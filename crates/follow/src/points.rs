@@ -110,8 +110,9 @@ impl Points<'_> {
 
     /// Advances the members of `from` towards `goal`, and returns the position that they have reached together.
     ///
-    /// A member stops early if its changes exceed its share of memory, or before an undecided transaction. That lowers `until` for
-    /// all, and the next round advances the others again from `from`. A member whose oplog does not lead there is not advanced.
+    /// A member stops early if its changes exceed its share of memory, or before an undecided transaction. That lowers
+    /// `until` for all, and the next round advances the others again from `from`. A member whose oplog does not lead there
+    /// is not advanced.
     async fn advance_members(&self, from: &Point, goal: Ts) -> Result<(Ts, Members), FollowError> {
         let budget = (steps::CHANGES_BYTES / from.members.len().max(1)).max(steps::CHANGES_OF_MEMBER_MIN_BYTES);
         let mut until = goal;
@@ -146,7 +147,8 @@ impl Points<'_> {
         }
     }
 
-    /// Opens the point at `ts`. A `recorded` position of the mark fixes the incarnations. Members in `ready` are reused if they fit.
+    /// Opens the point at `ts`. A `recorded` position of the mark fixes the incarnations. Members in `ready` are reused if
+    /// they fit.
     async fn open(&self, ts: Ts, recorded: Option<&Position>, ready: Members) -> Result<Point, FollowError> {
         let opener = MemberOpener {
             points: self,

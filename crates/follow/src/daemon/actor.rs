@@ -324,8 +324,9 @@ impl Run {
 
     /// Loads the target at `first`, or moves it as far as it may go. Returns the interval until the next turn.
     ///
-    /// A goal that cannot be restored yet is remembered in `premature`, and the next turn tries it again instead of a newer one. A
-    /// second failure is a setback, unless the goal is the last point before a loss: the follower then pauses, and keeps trying.
+    /// A goal that cannot be restored yet is remembered in `premature`, and the next turn tries it again instead of a newer
+    /// one. A second failure is a setback, unless the goal is the last point before a loss: the follower then pauses, and
+    /// keeps trying.
     async fn follow(
         &mut self,
         follower: &mut Follower,

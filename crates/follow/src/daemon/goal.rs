@@ -1,7 +1,7 @@
 //! Chooses the next point in time of a follower.
 //!
-//! It is the newest restorable point that is old enough for the delay, that the heads have *watched* (checked for sudden losses of
-//! data), and that does not lie after a loss which no user has accepted.
+//! It is the newest restorable point that is old enough for the delay, that the heads have *watched* (checked for sudden
+//! losses of data), and that does not lie after a loss which no user has accepted.
 
 use headwater_cluster::followers::Following;
 use headwater_cluster::sharding::member_of;

@@ -55,8 +55,8 @@ impl Reporter {
         }
     }
 
-    /// Submits the progress, unless neither it nor the restore's record has changed since the last report. After a submission, this
-    /// node's control state has every command that was committed before.
+    /// Submits the progress, unless neither it nor the restore's record has changed since the last report. After a
+    /// submission, this node's control state has every command that was committed before.
     pub async fn report(&self, standing: Option<Standing>) -> Result<(), RequestError> {
         let report = (self.progress.lock().clone(), standing);
         let with_current_record = || {

@@ -1,7 +1,7 @@
 //! The commands for a target that this process has claimed. Whatever has returned is on a majority of its members.
 //!
-//! Two things protect the target. The fence stops this process once another has claimed the mark. And a collection can be *bound*:
-//! commands for it then carry its UUID, so that they fail if someone has put another collection under its name.
+//! Two things protect the target. The fence stops this process once another has claimed the mark. And a collection can be
+//! *bound*: commands for it then carry its UUID, so that they fail if someone has put another collection under its name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,7 +148,8 @@ impl Claimed {
         // A time series is dropped without its UUID, which `bind` has registered only for writes to its buckets.
         self.fence.uuids.lock().remove(&Role::Buckets.of(name));
         for part in parts {
-            // After a lost reply the drop is repeated, and fails since its UUID is gone. So an error counts only if the collection stays.
+            // After a lost reply the drop is repeated, and fails since its UUID is gone. So an error counts only if the
+            // collection stays.
             if self.still_exists(owned).await?
                 && let Err(error) = self.guarded.drop_collection(&part).await
                 && self.still_exists(owned).await?
@@ -247,7 +248,8 @@ impl Claimed {
         for mut command in commands {
             command.body.append(cstr!("writeConcern"), concern.clone());
             let failure = match self.guarded.run_raw(&command.db, &command.body).await {
-                // A resent write may collide with its own first attempt. That must not count as a rejection, which costs a reload.
+                // A resent write may collide with its own first attempt. That must not count as a rejection, which costs a
+                // reload.
                 Ok((_, was_resent)) if was_resent => Some(
                     FollowError::Interrupted(format!("the connection was lost during a write to {}", to.name)).into(),
                 ),

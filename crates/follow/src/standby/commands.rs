@@ -137,7 +137,8 @@ pub(super) fn id_of(document: &[u8]) -> Result<Bson, FollowError> {
         .map_err(FollowError::unreadable)
 }
 
-/// The filter for one `_id`. A plain value gets the server's fast path, but a document needs `$eq`, or it could pass for operators.
+/// The filter for one `_id`. A plain value gets the server's fast path, but a document needs `$eq`, or it could pass for
+/// operators.
 pub(super) fn by_id(id: Bson) -> Document {
     match id {
         Bson::Document(_) | Bson::Binary(_) => doc! { "_id": { "$eq": id } },

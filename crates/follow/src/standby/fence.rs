@@ -97,8 +97,8 @@ pub(super) fn error_of(target: &Target, what: &str, error: &Error) -> FollowErro
 }
 
 impl Failure {
-    /// Classifies a server's error code. An unknown one is not blamed on the content, since that costs a reload, which a full disk or
-    /// a quota would fail too.
+    /// Classifies a server's error code. An unknown one is not blamed on the content, since that costs a reload, which a
+    /// full disk or a quota would fail too.
     fn of_code(code: i32) -> Option<Failure> {
         if CONTENDED.contains(&code) {
             return Some(Failure::Contended);
@@ -314,7 +314,8 @@ impl Fence {
         }
     }
 
-    /// Inserts documents for the loader. If the target rejects them and they `may_exist` already, it deletes them and inserts again.
+    /// Inserts documents for the loader. If the target rejects them and they `may_exist` already, it deletes them and
+    /// inserts again.
     async fn insert_once(
         &self,
         to: &DataCollection,
