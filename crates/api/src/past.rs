@@ -76,8 +76,8 @@ impl Past {
         options: &ReadOptions,
         work: impl Resumable + 'static,
     ) -> Result<ArchiveStream, RequestError> {
-        let subject = self.subject_until(name, options, &at).await?;
-        answer(&self.past_reads, subject, options, |reading, out| async move {
+        let (subject, behind) = self.subject_until(name, options, &at).await?;
+        answer(&self.past_reads, subject, behind, options, |reading, out| async move {
             reading.run(at, work, &out).await
         })
         .await
@@ -94,10 +94,10 @@ impl Past {
         let runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
 
         let options = request.options.clone();
-        let subject = self
+        let (subject, behind) = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
-        answer(&self.past_reads, subject, &options, |reading, out| async move {
+        answer(&self.past_reads, subject, behind, &options, |reading, out| async move {
             reading.despite_grooms(|| reading.changes(&request, &runs, &out)).await
         })
         .await
@@ -112,10 +112,10 @@ impl Past {
         let collection = namespace(&request.namespace)?;
         let key = versions::key(&request.id)?;
         let options = request.options.clone();
-        let subject = self
+        let (subject, behind) = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
-        answer(&self.past_reads, subject, &options, |reading, out| async move {
+        answer(&self.past_reads, subject, behind, &options, |reading, out| async move {
             reading
                 .despite_grooms(|| reading.versions(&request, &collection, &key, &out))
                 .await
@@ -132,10 +132,10 @@ impl Past {
         } else {
             &request.to
         };
-        let subject = self.subject_until(name, &request.options, newer).await?;
+        let (subject, behind) = self.subject_until(name, &request.options, newer).await?;
 
         let source = self.compared_source(name, &request)?;
-        let is_cluster = subject.0.is_cluster();
+        let is_cluster = subject.is_cluster();
         let last_seen = if request.uri.is_none() {
             self.last_seen_members(name)
         } else {
@@ -144,7 +144,7 @@ impl Past {
 
         let name = name.clone();
         let options = request.options.clone();
-        answer(&self.past_reads, subject, &options, |reading, out| async move {
+        answer(&self.past_reads, subject, behind, &options, |reading, out| async move {
             if let Some(uri) = source {
                 let live = connect_live(&name, &uri, is_cluster, last_seen).await?;
                 return reading.diff_to_source(&request, &names, &live, &out).await;

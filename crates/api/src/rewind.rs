@@ -43,7 +43,7 @@ impl Past {
         let subject = self.subject_to_write(name, &options).await?;
         let past = self.clone();
         let name = name.clone();
-        answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
+        answer(&self.past_reads, subject, None, &options, |reading, out| async move {
             past.run_rewind(&name, collection, request, author, &reading, &out)
                 .await
         })

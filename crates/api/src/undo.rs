@@ -55,7 +55,7 @@ impl Past {
 
         let past = self.clone();
         let name = name.clone();
-        answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
+        answer(&self.past_reads, subject, None, &options, |reading, out| async move {
             past.run_undo(&name, CheckedUndo { request, intent, since }, author, &reading, &out)
                 .await
         })

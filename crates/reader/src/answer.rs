@@ -56,7 +56,8 @@ impl Default for PastReads {
 /// it ends. If the backup is `behind` its source, the first line says so.
 pub async fn answer<F>(
     reads: &PastReads,
-    (subject, behind): (Subject, Option<Behind>),
+    subject: Subject,
+    behind: Option<Behind>,
     options: &ReadOptions,
     work: impl FnOnce(Arc<Reading>, Lines) -> F,
 ) -> Result<ArchiveStream, RequestError>

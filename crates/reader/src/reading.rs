@@ -50,7 +50,9 @@ pub struct Reading {
     pub meter: Arc<Meter>,
     /// Takes what does not fit into memory.
     pub scratch: Arc<dyn Blocks>,
+    /// Decides whether a window image or a snapshot is read, and notices damage in the former.
     shortcuts: Shortcuts,
+    /// The daemon's cache of the points in time that were opened last.
     recent: Arc<Recent>,
     /// The images that this attempt has opened; see [`Reading::with_cause`].
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
@@ -362,6 +364,7 @@ impl Opener for MemberOpener<'_> {
         let (names, uuids, keys) = match need {
             Need::Config => (&Namespaces::Nothing, Uuids::new(), None),
             Need::Shard(_, routing) => {
+                // A shard's part of a collection is found by the UUID that the routing table gives it.
                 let rows = routing.rows().filter(|(name, _)| self.names.contains(name));
                 (self.names, rows.map(|(_, uuid)| uuid).collect(), self.keys)
             }

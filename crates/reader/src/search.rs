@@ -1,4 +1,8 @@
 //! Searches the stored oplog: what a search covers, and the versions of one document.
+//!
+//! A *stretch* is a part of one replica set's oplog without a gap, with the plan of the point in time at which it begins. The
+//! *window* of a search has the stretches of all members between `--since` and `--until`, and its *coverage* tells the user where
+//! they begin, end and have gaps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +40,9 @@ pub(crate) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
 
 impl Reading {
     /// Sends the versions of one document.
+    ///
+    /// A replay of each stretch gives the versions that writes have made. The version at the start of a stretch, and in a cluster
+    /// that after a drop or a rename, is read from a point in time instead.
     pub async fn versions(
         &self,
         request: &VersionsRequest,
@@ -209,10 +216,10 @@ impl Reading {
             None => {
                 let usual = Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0);
                 // The config servers come first, and no shard's history counts without theirs.
-                let unbroken = stored
+                let newest_range = stored
                     .first()
                     .and_then(|(_, bases, ranges)| restorable(bases, ranges).pop());
-                let oldest = unbroken.map_or(usual, |range| range.from);
+                let oldest = newest_range.map_or(usual, |range| range.from);
                 let loss = if until.is_none() {
                     self.subject.anchor().search_for_loss(oldest)
                 } else {

@@ -1,5 +1,10 @@
 //! The catalog of a sharded cluster at one cluster time: [`resolve`] reads what the rules of
 //! [`headwater_point::routing::catalog`] need. Restores and readers of the past differ only in their [`Opener`].
+//!
+//! A rename or a drop changes the config servers and each shard at different times, so they may disagree at the instant. If
+//! a shard coordinates such an *operation* then, the *history* of each member is read: its changes of the catalog (*steps*)
+//! since the operation began. Two of the rules then open a member at an earlier position, at which it agrees with the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,6 +74,7 @@ struct Shard<'a, D: ?Sized> {
     set: &'a Arc<ReplicaSetContext>,
     plan: Plan,
     data: Arc<D>,
+    /// The operations in progress that it coordinates, and that need a history.
     operations: Vec<Operation>,
 }
 
@@ -138,6 +144,8 @@ pub async fn resolve<O: Opener>(
         let read = concurrently(reading).await?;
         histories.extend(plans.iter().map(|(set, _)| set.id.clone()).zip(read));
     }
+
+    // The operations whose start was found, each with the position before it.
     let mut begun = Vec::new();
     let mut without_history = Vec::new();
     for shard in &shards {
@@ -150,6 +158,7 @@ pub async fn resolve<O: Opener>(
     }
 
     // Rule 1: a deleted row stays in force until its primary shard has followed.
+    // `held` has the config servers as they were before each such deletion.
     let mut held = BTreeMap::new();
     for shard in &shards {
         let of_shard = begun
@@ -241,6 +250,7 @@ async fn parts<O: Opener>(
     begun: &[(Operation, Ts)],
     opener: &O,
 ) -> Result<Vec<Part<O::Data>>, RequestError> {
+    // The collections by the position at which they are read; `None` is the instant itself.
     let mut positions: BTreeMap<Option<Ts>, BTreeSet<CollectionUuid>> = BTreeMap::new();
     for (uuid, at) in read_positions(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
         positions.entry(at).or_default().insert(uuid);

@@ -199,6 +199,7 @@ pub async fn cluster_time(members: &Members, at: &At) -> Result<At, RequestError
     }
 }
 
+/// The newest cluster time at which the config servers and all shards of that time can be restored.
 async fn latest(members: &Members) -> Result<At, RequestError> {
     let mut all = Vec::new();
     let listing = Vec::from_iter(members.sets.values().map(|set| inventory(set).boxed()));
@@ -220,7 +221,7 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
     let mut of_config = ranges_of(members.config.id.set());
     of_config.sort_by_key(|range| range.to);
     for range in of_config.into_iter().rev() {
-        // From the newest image backwards, in growing steps, so that old ones are read only if they are needed.
+        // From the newest image backwards, by 1, 2, 4, … images, so that old ones are read only if they are needed.
         let images = images_after(&members.config, range).await?;
         let steps = std::iter::successors(Some(1), |back: &usize| back.checked_mul(2));
         let begins: Vec<Ts> = steps
@@ -228,8 +229,8 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
             .collect();
         for from in begins.into_iter().chain([range.from]) {
             let eras = eras(&members.config, Restorable { from, ..range }).await?;
-            if let Some(newest) = cluster_ranges(&eras, |set| ranges_of(set).into_iter().map(as_range).collect()).pop()
-            {
+            let common = cluster_ranges(&eras, |set| ranges_of(set).into_iter().map(as_range).collect());
+            if let Some(newest) = common.last() {
                 return Ok(At::Position(newest.to));
             }
         }

@@ -15,11 +15,12 @@ use super::inventory::inventory;
 pub(super) fn refuse_damaged(
     set: &ReplicaSetContext,
     at: &At,
-    found: &(Vec<Base>, Vec<ContiguousRange>, Incarnation),
+    bases: &[Base],
+    ranges: &[ContiguousRange],
+    current: Incarnation,
 ) -> Result<(), RequestError> {
     let At::Snapshot(id) = at else { return Ok(()) };
     let state = set.state()?;
-    let (bases, ranges, current) = found;
     if bases.iter().any(|base| base.snapshot.as_ref() == Some(id)) {
         return Ok(());
     }
@@ -31,7 +32,7 @@ pub(super) fn refuse_damaged(
     let at = snapshot
         .and_then(|snapshot| snapshot.image.as_ref())
         .map_or(Ts::MAX, |image| image.at.ts);
-    let instead = match headwater_point::plan::plan(bases, ranges, *current, &Wanted::Position(at)) {
+    let instead = match headwater_point::plan::plan(bases, ranges, current, &Wanted::Position(at)) {
         Ok(_) => format!("the same point in time can be restored from elsewhere: --at {at}"),
         Err(error) => nearest(error.before, error.after),
     };
@@ -40,6 +41,7 @@ pub(super) fn refuse_damaged(
 }
 
 /// The error for an instant at which some transactions are not decided, with the nearest earlier instant.
+/// The result is `Err` only if the backup cannot be read for that message.
 pub(super) async fn refuse_undecided(
     set: &ReplicaSetContext,
     plan: &Plan,

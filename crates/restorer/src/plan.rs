@@ -27,10 +27,9 @@ pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestEr
         At::WallClock(ms) => return Box::pin(plan_at_time(set, *ms)).await.map(|(plan, _)| plan),
     };
 
-    let found = inventory(set).await?;
-    refuse_damaged(set, at, &found)?;
+    let (bases, ranges, current) = inventory(set).await?;
+    refuse_damaged(set, at, &bases, &ranges, current)?;
 
-    let (bases, ranges, current) = found;
     let plan = headwater_point::plan::plan(&bases, &ranges, current, &wanted);
     let plan = plan.map_err(|error| mention_damage(set, not_restorable(error)))?;
     Ok(shortened(&set.ctx.control.state(), &set.id, plan))
@@ -55,12 +54,13 @@ pub(super) async fn plan_of_restore(
     Ok(Plan { base, until, verbatim })
 }
 
-/// Up to where a plan needs the oplog. A whole image needs none, and its last entry is before the time of its checkpoint.
+/// Up to where the oplog must be kept for a plan. One that replays nothing ends at its image's last entry, even if `plan.until`
+/// is the later time of a cluster's checkpoint.
 pub(super) fn oplog_until(plan: &Plan, image: &ImageRef) -> Ts {
     if plan.needs_no_oplog() { image.at.ts } else { plan.until }
 }
 
-/// The slices of oplog that a plan applies, and their bytes.
+/// The number of oplog slices that a plan applies, and their bytes.
 pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64), RequestError> {
     if plan.needs_no_oplog() {
         return Ok((0, 0));
@@ -70,6 +70,7 @@ pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64)
     Ok(oplog.slices_between(plan.base.at, until))
 }
 
+/// The id of the plan's snapshot. Any other image is called `waypoint` in the API, and the command line matches that text.
 fn base_name(plan: &Plan) -> String {
     let snapshot = plan.base.snapshot.as_ref();
     snapshot.map_or_else(|| "waypoint".to_owned(), |id| id.to_string())
@@ -170,7 +171,7 @@ fn describe_destination(to: &Destination) -> String {
 pub(super) fn namespaces(chosen: &Chosen) -> Vec<PlannedNamespace> {
     let planned = |item: &Item| {
         let mut planned = planned_namespace(item);
-        // The request may leave some accounts out.
+        // The request may leave some accounts out, so the chosen ones are counted. Their names begin with their kind.
         let of_kind = |prefix: &str| chosen.accounts.iter().filter(|name| name.starts_with(prefix)).count() as u64;
         match item.kind {
             Kind::Users => planned.documents = of_kind("user "),

@@ -1,4 +1,7 @@
 //! Plans the restore of a replica set or a sharded cluster: outlines the point in time, and chooses from it.
+//!
+//! An *outline* has the names, definitions and counts of all collections, but no documents of users. `plan_once` builds it,
+//! selects the requested collections, tries the rules, and notes the images that the restore must keep from expiry.
 
 pub mod point_only;
 
@@ -90,7 +93,9 @@ impl FixedPlan {
 /// How far a plan is.
 #[derive(Default)]
 pub struct PlanProgress {
+    /// How many replica sets the cluster has; 0 for a replica set, and until the config servers are read.
     members: AtomicUsize,
+    /// How many of them are outlined.
     read: AtomicUsize,
 }
 
@@ -129,6 +134,7 @@ impl Outliner<'_> {
         if shard.is_empty() {
             data.source_version().clone_into(&mut self.version.lock());
         }
+        // Config servers that are a shard too were surveyed already, under the empty name.
         if shard != CONFIG_SHARD && plan.base.is_damaged() {
             let lost = lost_ranges(set, &data).await?;
             self.lost.lock().push((shard.to_owned(), lost));

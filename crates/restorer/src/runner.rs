@@ -107,6 +107,7 @@ impl RestoreActor {
         }
     }
 
+    /// Removes the scratch files of a restore that has ended, and its cursor unless it can still be resumed.
     async fn forget(&mut self, id: u64) {
         self.suspended.remove(&id);
         headwater_backup::replica_set::scratch::remove_scratch(&self.set.ctx, id).await;
@@ -276,6 +277,7 @@ impl From<RequestError> for RestoreError {
     }
 }
 
+/// Makes one attempt at a restore, from its saved cursor.
 async fn carry_out(
     set: Arc<ReplicaSetContext>,
     id: u64,
@@ -317,6 +319,7 @@ async fn carry_out(
     };
 
     ended.map_err(|error| match error {
+        // A target that was never reached is not waited for.
         LoadError::Unreachable { .. } if has_begun || reporter.has_saved_cursor() => {
             RestoreError::Transient(error.to_string())
         }

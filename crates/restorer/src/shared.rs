@@ -20,6 +20,7 @@ pub fn intersect(some: &[Range], others: &[Range]) -> Vec<Range> {
 /// Joins ranges between which no position lies; oldest first.
 pub fn coalesce(mut ranges: Vec<Range>) -> Vec<Range> {
     ranges.sort_by_key(|range| range.from);
+    // A range that touches the one before it extends that one, and is removed.
     ranges.dedup_by(|next, kept| {
         let touches = Ts::from(next.from).0 <= Ts::from(kept.to).0.saturating_add(1);
         if touches {

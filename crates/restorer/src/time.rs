@@ -1,6 +1,9 @@
 //! Turns a time that a user has typed into a position. Restores, reads of the past and holds all ask here.
 //!
 //! This module reads the slices, and [`headwater_point::plan::clock`] decides.
+//!
+//! A time means the end of its second, by the clock of the writes. Positions never go back, so they run ahead of a clock that was
+//! set back. The *boundary*, between the last entry of that second and the next entry, is therefore searched in the oplog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,6 +134,7 @@ pub(crate) async fn plan_at_time(set: &ReplicaSetContext, ms: i64) -> Result<(Pl
     }
 }
 
+/// Plans with the oplog that is stored by now. The inner error says why the time is not restorable; the outer is a failed read.
 async fn plan_from_stored(
     set: &ReplicaSetContext,
     ms: i64,

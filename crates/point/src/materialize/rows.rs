@@ -28,7 +28,7 @@ pub(super) fn source_error(error: HeadError) -> SourceError {
 }
 
 /// The next documents of a scan. After a lost range, the next call goes on behind it.
-async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
+async fn read_scan(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     let batch = scan.next_batch().await;
     if let Err(HeadError::Lost { range, .. }) = &batch {
         scan.skip(range);
@@ -122,7 +122,7 @@ impl<'a> KeyedRows<'a> {
         loop {
             let ranges = match &mut self.reader {
                 Reader::Parallel(ranges) => ranges,
-                Reader::Serial(scan) => return next_batch(scan).await,
+                Reader::Serial(scan) => return read_scan(scan).await,
                 Reader::Ended => return Ok(Vec::new()),
             };
             let Some((documents, last)) = ranges.next().await else {
@@ -162,10 +162,12 @@ pub(super) struct CappedRows<'a> {
     head: &'a Head,
     uuid: CollectionUuid,
     last_returned: Option<InsertionKey>,
+    /// The documents that the last scan has picked, and that were not returned yet.
     waiting: BTreeMap<InsertionKey, Bytes>,
     /// The lost ranges that the last scan has met, and that were not reported yet.
     lost: VecDeque<SourceError>,
-    ended: bool,
+    /// Whether no further scan is needed once `waiting` is empty.
+    is_last_scan: bool,
     budget: usize,
 }
 
@@ -179,7 +181,7 @@ impl<'a> CappedRows<'a> {
             last_returned,
             waiting: BTreeMap::new(),
             lost: VecDeque::new(),
-            ended: false,
+            is_last_scan: false,
             budget: CAPPED_BYTES,
         }
     }
@@ -196,10 +198,10 @@ impl<'a> CappedRows<'a> {
         // Nothing newer than this document may be kept, even if it fits: the next scan begins after the newest one that was kept.
         let mut oldest_deferred: Option<InsertionKey> = None;
         // This is the last scan, unless it defers a document below.
-        self.ended = true;
+        self.is_last_scan = true;
 
         loop {
-            let batch = match next_batch(&mut scan).await {
+            let batch = match read_scan(&mut scan).await {
                 Err(lost @ SourceError::Lost { .. }) => {
                     self.lost.push_back(lost);
                     continue;
@@ -228,7 +230,7 @@ impl<'a> CappedRows<'a> {
                         bytes -= newest.len();
                         oldest_deferred = Some(newest_key);
                     }
-                    self.ended = false;
+                    self.is_last_scan = false;
                 }
             }
         }
@@ -238,7 +240,7 @@ impl<'a> CappedRows<'a> {
 #[async_trait]
 impl Rows for CappedRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        if self.waiting.is_empty() && !self.ended {
+        if self.waiting.is_empty() && !self.is_last_scan {
             self.scan_once().await?;
         }
         if let Some(lost) = self.lost.pop_front() {
@@ -251,17 +253,20 @@ impl Rows for CappedRows<'_> {
             && let Some((at, doc)) = self.waiting.pop_first()
         {
             bytes += doc.len();
-            let (sequence, document_key) = &at;
-            rows.push(Row {
-                key: [&sequence.to_be_bytes()[..], &document_key[..]].concat().into(),
-                doc,
-            });
+            rows.push(Row { key: row_key(&at), doc });
             self.last_returned = Some(at);
         }
         Ok(rows)
     }
 }
 
+/// The key of a row: eight bytes of its number in the order of insertion, and then the document's key.
+fn row_key(at: &InsertionKey) -> Bytes {
+    let (sequence, document_key) = at;
+    [&sequence.to_be_bytes()[..], &document_key[..]].concat().into()
+}
+
+/// The inverse of [`row_key`].
 fn insertion_key(row_key: &[u8]) -> Option<InsertionKey> {
     let (sequence, key) = row_key.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*sequence), Bytes::copy_from_slice(key)))

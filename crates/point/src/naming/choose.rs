@@ -1,4 +1,8 @@
 //! Chooses what is restored from the collections of a backup.
+//!
+//! Begin with [`choose`]. It turns the stored collections and views into *items*, under the names that users see: the buckets and
+//! the view of a time series are one item. Patterns select and rename collections and views, while accounts and settings have
+//! options of their own. What was requested and cannot be restored goes to `left_out`; all else worth saying goes to `remarks`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,6 +171,7 @@ impl Chosen {
     pub fn skip_collections(&mut self) {
         let is_collection = |item: &Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries | Kind::View(_));
         self.items.retain(|item| !is_collection(item));
+        // Only the lines about accounts and settings end like this.
         self.left_out.retain(|line| line.ends_with(UNREAD));
         self.search_indexes.clear();
         self.selection.skips_collections = true;
@@ -212,6 +217,7 @@ pub fn choose(
         .extract_if(.., |_, item| item.kind == Kind::Settings)
         .collect();
 
+    // A restore into the source was loading these collections under temporary names.
     let unfinished = available.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
     let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
 
@@ -254,6 +260,7 @@ pub fn choose(
         settings.clear();
     }
 
+    // Settings are restored only on request. Those that the user might miss get a remark.
     let mut withheld = Vec::new();
     for (name, item) in settings.into_iter().filter(|(name, _)| name.coll != QUERY_SHAPES) {
         if selection.includes_settings(&name) {
@@ -469,6 +476,7 @@ fn require_matches(selection: &Selection, names: &[&Namespace]) -> Result<(), Na
     Ok(())
 }
 
+/// Rejects a new name that a server would not take.
 fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
     let reject = |why| {
         Err(NamingError::Target {
@@ -513,6 +521,7 @@ fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
     Ok(())
 }
 
+/// Rejects two items with one name at the target, and two databases whose names differ only by case.
 fn check_clashes(items: &[Item]) -> Result<(), NamingError> {
     let mut names: BTreeMap<&Namespace, &Namespace> = BTreeMap::new();
     let mut databases: BTreeMap<String, &str> = BTreeMap::new();

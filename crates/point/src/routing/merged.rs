@@ -1,4 +1,7 @@
 //! A whole cluster as one source, with the documents that its routers would show.
+//!
+//! A collection has a *part* on each shard that stores some of it. `ByShard` reads these parts one after the other. `ByKey`
+//! merges them by `_id`, which is needed only where two shards can have the same `_id`, or where the order matters.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -115,12 +118,12 @@ impl Source for Merged {
             return Err(SourceError::Backup(format!("{name} is incomplete: {reason}")));
         }
 
-        let (first_member, after) = match after
-            .as_ref()
-            .and_then(|key| Some((key.first_chunk::<NUMBER_BYTES>()?, key)))
+        let (first_member, after) = if let Some(key) = &after
+            && let Some(number) = key.first_chunk::<NUMBER_BYTES>()
         {
-            Some((number, key)) => (u16::from_be_bytes(*number), Some(key.slice(NUMBER_BYTES..))),
-            None => (0, None),
+            (u16::from_be_bytes(*number), Some(key.slice(NUMBER_BYTES..)))
+        } else {
+            (0, None)
         };
         let parts = resolved.parts.iter().map(|part| (self.number(part), part));
 
@@ -191,6 +194,9 @@ impl Rows for ByShard<'_> {
 }
 
 /// Reads all shards in the order of `_id`, so that equal ones are neighbours.
+///
+/// The heap `next` has one row of each reader. Its smallest row is the next of the collection only while no reader is in
+/// `to_refill`. A reader whose new batch is empty has ended, and is in neither.
 struct ByKey<'a> {
     name: &'a Namespace,
     repeats: &'a Repeats,
@@ -203,10 +209,12 @@ struct ByKey<'a> {
     last: Option<Bytes>,
 }
 
+/// Reads the part of one shard.
 struct Reader<'a> {
     number: u16,
     shard: &'a str,
     rows: Box<dyn Rows + 'a>,
+    /// The rest of its last batch.
     waiting: std::vec::IntoIter<Row>,
 }
 

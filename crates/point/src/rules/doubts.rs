@@ -1,4 +1,6 @@
 //! Judges rules by what they have met in the documents. A doubt names paths and types, and never a value. Pure.
+//!
+//! A *doubt* is a sign that a rule does not do what its author meant, such as a path that no document has.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Rewrites the masked values of a raw document. Pure.
+//!
+//! The paths of a rule's masks form a tree. A `Pass` walks the document along that tree, copies the fields that it lacks, and
+//! rewrites those at its leaves. Arrays do not count in a path: `a.b` also masks each `b` in `{a: [{b: 1}, {b: 2}]}`.
 
 use std::collections::BTreeSet;
 
@@ -113,6 +116,7 @@ fn find<'a>(fields: &'a Fields, name: &[u8]) -> Option<&'a Node> {
         })
 }
 
+/// The number of the first mask below these fields, for an error message.
 fn first_mask(fields: &Fields) -> usize {
     match fields.first() {
         Some((_, Node::Value(number, _))) => *number,
@@ -217,6 +221,7 @@ impl Pass<'_> {
         }
 
         let start = self.out.len();
+        // An arm that masks this very value gives the number of its mask, to be counted below. The others return.
         let number = match (node, value.kind) {
             (Node::Value(number, Action::Remove), _) => number,
             (Node::Value(number, Action::Set(holder)), _) => {

@@ -1,4 +1,12 @@
 //! The paths that a rule names, the types that it compares them with, and the types that documents have there. Pure.
+//!
+//! [`Comparisons`] reads a filter, and [`NamedPath::observe`] reads the documents. `doubts` compares the results to find
+//! mistakes:
+//!
+//! ```text
+//! filter    {owner: "64f0…"}             owner is compared with String
+//! document  {owner: ObjectId("64f0…")}   owner is seen as ObjectId, so the filter can never match
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -60,9 +68,13 @@ impl fmt::Display for ValueType {
 /// The key of a rule that names a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
+    /// Selects the documents that are kept.
     Filter,
+    /// Selects the documents that are exempt from the masks.
     Spare,
+    /// Lists the fields that are kept.
     Only,
+    /// Lists the values that are replaced or removed.
     Mask,
 }
 
@@ -102,6 +114,7 @@ impl NamedPath {
         }
     }
 
+    /// Adds the types that the remaining `path` leads to within a value.
     fn search(&self, value: Element<'_>, path: &[u8], seen: &mut Types) {
         if path.is_empty() {
             seen.insert(ValueType::of(value));
@@ -203,6 +216,7 @@ impl Comparisons {
         }
     }
 
+    /// Adds what a filter has after a path: operators as in `{$gt: 1}`, or a value that must be equal.
     fn add_condition(&mut self, path: &str, condition: Element<'_>) {
         if has_operators(condition) {
             self.add_path(path);
@@ -212,6 +226,7 @@ impl Comparisons {
         }
     }
 
+    /// Adds a constant that `path` is compared with, and the values within it.
     fn add_operand(&mut self, path: &str, value: Element<'_>) {
         let types = self.types_at(path);
         // Null also matches a missing field, and the two bounds compare with every type.
@@ -227,6 +242,7 @@ impl Comparisons {
         }
     }
 
+    /// Adds the paths and comparisons of an aggregation expression within `$expr`.
     fn add_expression(&mut self, expression: Element<'_>) {
         if expression.name == b"$literal" {
             return;
@@ -238,6 +254,7 @@ impl Comparisons {
         let arguments = Vec::from_iter(children_of(expression));
         match (expression.name, &arguments[..]) {
             (b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$cmp", &[one, other]) => {
+                // Either side may be the path.
                 self.compare(one, other);
                 self.compare(other, one);
             }

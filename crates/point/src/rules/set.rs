@@ -1,4 +1,12 @@
 //! Gives each collection of a restore its rule, and rejects what a rule would break. Pure.
+//!
+//! [`RuleSet::new`] works in three steps:
+//!
+//! 1. Each collection gets the first rule that matches it, or the setting `others`. That gives its `Action`.
+//! 2. GridFS chunks are tied to their files where a filter would separate them. They then *follow* these files.
+//! 3. A rule that would change an encrypted collection is rejected.
+//!
+//! What is probably a mistake, but can be carried out, is collected as a *doubt*. In rules of version 2, a doubt is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -249,6 +257,7 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// With `others: reject`, fails if any collection lacks a rule.
     fn require_rules(&self, items: &[&Item]) -> Result<(), String> {
         let without_rule = items
             .iter()
@@ -264,9 +273,11 @@ impl Builder<'_> {
         ))
     }
 
+    /// What rule `number` does with a collection. Also collects the doubts and the validator that result from it.
     fn action(&mut self, item: &Item, data: &PointInTimeCollection, number: usize) -> Result<Action, String> {
         let rules = self.rules;
         let rule = &rules.rules[number];
+        // Only the first matching rule applies, so the masks and the filter of a later one would be lost silently.
         for (later, pattern) in rules.rules.iter().zip(&self.patterns).skip(number + 1) {
             if item.owner.is_none() && pattern.matches(&item.from) {
                 self.set.doubts.extend(lost_masks(rule, later));
@@ -301,6 +312,7 @@ impl Builder<'_> {
         self.rewrite(Some(number), data, meta_field).map(Action::Rewrite)
     }
 
+    /// Compiles rule `number` for a collection, or reuses an equal result. Without a number, it changes no document.
     fn rewrite(
         &mut self,
         number: Option<usize>,
@@ -439,6 +451,7 @@ fn meta_field(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<String
     }
 }
 
+/// Whether all paths of a filter lie within `field`.
 fn reads_only(filter: &RawDocument, field: &str) -> bool {
     filter.iter().all(
         |condition| match condition.map(|(name, value)| (name.as_str(), value)) {

@@ -1,4 +1,8 @@
 //! A source with rules. Rows keep the keys of the backup, so that a restore can resume.
+//!
+//! Each batch is filtered, reduced to the fields of `only`, and masked. Meanwhile a *tally* counts what the rule meets,
+//! from which `doubts` judges the rule. No error of this file may quote a document, since the rules exist to hide its
+//! values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

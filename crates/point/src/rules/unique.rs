@@ -143,6 +143,7 @@ impl UniqueIndex<'_> {
         };
         let has_only = |names: &[&str]| operators.keys().all(|name| names.contains(&name.as_str()));
 
+        // Where the rule removes the field, the question is whether a document without it satisfies the condition.
         if Kept::of(path, self.rule) == Kept::Nothing {
             return self.may_match("", condition, &RawDocumentBuf::new());
         }
@@ -153,6 +154,7 @@ impl UniqueIndex<'_> {
         self.masks_at(path).any(|mask| match &mask.with {
             MaskKind::Remove => self.may_match("", condition, &RawDocumentBuf::new()),
             MaskKind::Set(text) => {
+                // The rest of the condition's path within the value that is set: `.c` for the mask `a.b` and the path `a.b.c`.
                 let below = path.split('.').skip(mask.path.split('.').count());
                 let below = String::from_iter(below.flat_map(|name| [".", name]));
                 // A value is set only where the field exists.

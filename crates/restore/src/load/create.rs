@@ -1,4 +1,7 @@
 //! Builds the commands that create a collection as it was at the source. Pure.
+//!
+//! Begin with [`making`], which gives the [`CreatePlan`] of an item. If a target rejects its commands, `strip_optional` and
+//! `without_collation_version` give weaker ones to try.
 
 use bson::{Bson, Document, Uuid, doc};
 use headwater_model::Namespace;
@@ -67,15 +70,15 @@ pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
         };
     };
 
-    let (known, remarks) = features.options(&data.options, to);
+    let (supported_options, remarks) = features.options(&data.options, to);
     let mut plan = CreatePlan {
-        data: DataCollection::of(item, name, &known, features),
+        data: DataCollection::of(item, name, &supported_options, features),
         remarks,
         ..CreatePlan::nothing(name)
     };
     let options = match item.kind {
-        Kind::Collection => known,
-        Kind::TimeSeries => timeseries::seen_options(&known),
+        Kind::Collection => supported_options,
+        Kind::TimeSeries => timeseries::seen_options(&supported_options),
         // Accounts and settings are merged into collections that every server has.
         _ => return CreatePlan::nothing(name),
     };
@@ -110,6 +113,7 @@ pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
         plan.bounds = widen_capped(&mut create, data);
     }
 
+    // The index on `_id` and a clustered index come with `create`. All others are built after the documents.
     for index in data.indexes.iter() {
         if index.get_str("name").is_ok_and(|index_name| index_name == "_id_") {
             if is_of_version_1(index) {
@@ -207,10 +211,12 @@ pub(crate) fn widen_capped(create: &mut Document, data: &PointInTimeCollection) 
     let mut restore_bounds = doc! { "collMod": create.get_str("create").unwrap_or_default() };
     if data.bytes > size {
         let needed = data.bytes.saturating_add(CAPPED_SLACK).max(size) as i64;
-        restore_bounds.insert("cappedSize", create.insert("size", needed));
+        let original_size = create.insert("size", needed);
+        restore_bounds.insert("cappedSize", original_size);
     }
     if max > 0 && data.documents > max {
-        restore_bounds.insert("cappedMax", create.remove("max"));
+        let original_max = create.remove("max");
+        restore_bounds.insert("cappedMax", original_max);
     }
     Some(restore_bounds)
 }

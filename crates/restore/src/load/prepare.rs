@@ -81,6 +81,7 @@ impl Survey {
             return Err(target.unfit(reason));
         }
 
+        // A name in the cursor was claimed by an earlier attempt of this load.
         let mut names = survey.taken(chosen);
         names.retain(|name| cursor.stage(name).is_none());
         if names.is_empty() || settings.drop {
@@ -169,6 +170,7 @@ pub(super) async fn free_bytes(target: &Target, written: Option<&str>) -> Result
     Ok(None)
 }
 
+/// Whether an item is created under a name of its own. Accounts and settings are merged into what every server has.
 pub(super) fn needs_a_name(item: &Item) -> bool {
     matches!(item.kind, Kind::Collection | Kind::TimeSeries | Kind::View(_))
 }

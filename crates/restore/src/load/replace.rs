@@ -2,6 +2,9 @@
 //!
 //! A rename replaces a collection at once, and `collMod` a view. Only if the kind of the object changes, or the fields or the
 //! granularity of a time series, the old one is dropped a moment before its replacement gets the name.
+//!
+//! Where the old object must be dropped before the new one can be written, a *rehearsal* first checks that the new one will
+//! succeed.
 
 use bson::{Document, doc};
 use headwater_model::Namespace;

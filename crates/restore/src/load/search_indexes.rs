@@ -3,6 +3,10 @@
 //! mongot deletes the indexes of a collection that is replaced, and a search without its index finds nothing instead of failing. So
 //! a load lists the target's own before it writes, saves them in its cursor, and creates them again.
 //! Atlas keeps the name of such an index instead, so a name that is taken does not prove that the index works.
+//!
+//! 1. [`Endangered::at`] lists the target's indexes that the load would delete, and [`wanted`] adds those of the backup.
+//! 2. Each index is created once its collection is in place. A rejection leaves the index out, and does not fail the load.
+//! 3. At the end, each accepted index is looked up at the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,6 +40,7 @@ impl Endangered {
     pub async fn at(target: &Target, survey: &Survey, chosen: &Chosen, settings: &Settings) -> Result<Self, LoadError> {
         let mut found = Endangered::default();
         let mut seen_ids = BTreeSet::new();
+        // Only a load with `drop` replaces anything. With `keep_uuids`, the target is a fresh member of a new cluster.
         if !settings.drop || settings.keep_uuids {
             return Ok(found);
         }
@@ -44,15 +49,13 @@ impl Endangered {
         for db in replaced.iter().map(|name| &name.db).collect::<BTreeSet<_>>() {
             // Any view may read a replaced collection, which lists the view's indexes as its own. So views come first.
             for kind in ["view", "collection"] {
-                let list = doc! { "listCollections": 1, "nameOnly": true, "filter": { "type": kind } };
-                let listed = target.listed(db, &list).await;
-                let listed = listed.map_err(|error| target.error("listCollections", &error))?;
-                let names = listed
-                    .iter()
-                    .filter_map(|row| Some(Namespace::new(db, row.get_str("name").ok()?)));
+                let names = names_of_kind(target, db, kind).await?;
                 let is_affected = |name: &Namespace| kind == "view" || replaced.contains(name);
 
-                for name in names.filter(|name| is_affected(name) && !name.coll.starts_with("system.")) {
+                for name in names
+                    .into_iter()
+                    .filter(|name| is_affected(name) && !name.coll.starts_with("system."))
+                {
                     let rows = match list_search_indexes(target, &name).await? {
                         Listing::Rows(rows) => rows,
                         Listing::NoMongot => return Ok(Endangered::default()),
@@ -70,12 +73,12 @@ impl Endangered {
                         }
                     };
 
-                    let is_new = |row: &&Document| row.get("id").is_none_or(|id| seen_ids.insert(id.to_string()));
-                    let indexes = rows
-                        .iter()
-                        .filter(is_new)
-                        .filter_map(|row| SearchIndex::listed(&name, row));
-                    found.indexes.extend(indexes);
+                    for row in &rows {
+                        let is_new = row.get("id").is_none_or(|id| seen_ids.insert(id.to_string()));
+                        if is_new {
+                            found.indexes.extend(SearchIndex::listed(&name, row));
+                        }
+                    }
                 }
             }
         }
@@ -94,6 +97,16 @@ impl Endangered {
     }
 }
 
+/// The names of the views or of the collections in a database.
+async fn names_of_kind(target: &Target, db: &str, kind: &str) -> Result<Vec<Namespace>, LoadError> {
+    let list = doc! { "listCollections": 1, "nameOnly": true, "filter": { "type": kind } };
+    let listed = target.listed(db, &list).await;
+    let listed = listed.map_err(|error| target.error("listCollections", &error))?;
+    let names = listed.iter().filter_map(|row| row.get_str("name").ok());
+    Ok(names.map(|name| Namespace::new(db, name)).collect())
+}
+
+/// The answer of a target to `$listSearchIndexes`.
 enum Listing {
     Rows(Vec<Document>),
     NoMongot,
@@ -168,16 +181,16 @@ pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>,
 /// Creates an index, unless it exists and works. Returns `None` on success, or the reason why the target rejects it.
 pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     match Presence::of(index, target).await? {
-        Presence::Dead(_) => recreate(target, index).await,
-        Presence::Alive | Presence::Absent | Presence::Unknown => create(target, index).await,
+        Presence::Dead(_) => drop_and_create(target, index).await,
+        Presence::Alive | Presence::Absent | Presence::Unknown => send_create(target, index).await,
     }
 }
 
 /// Creates an index in place of whatever has its name. Returns `None` on success, or the reason why the target rejects it.
-async fn recreate(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
+async fn drop_and_create(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     const TAKEN: &str = "the index of a former collection has its name";
     if !is_taken(target, index).await? {
-        return create(target, index).await;
+        return send_create(target, index).await;
     }
 
     let command = doc! { "dropSearchIndex": &index.on.coll, "name": &index.name };
@@ -198,7 +211,7 @@ async fn recreate(target: &Target, index: &SearchIndex) -> Result<Option<String>
         }
         tokio::time::sleep(DELETION_POLL_INTERVAL).await;
     }
-    create(target, index).await
+    send_create(target, index).await
 }
 
 async fn is_taken(target: &Target, index: &SearchIndex) -> Result<bool, LoadError> {
@@ -206,7 +219,8 @@ async fn is_taken(target: &Target, index: &SearchIndex) -> Result<bool, LoadErro
     Ok(matches!(presence, Presence::Alive | Presence::Dead(_)))
 }
 
-async fn create(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
+/// Sends `createSearchIndexes`. Returns `None` if the index is accepted or exists, or else the reason of the rejection.
+async fn send_create(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     let command = match index.command() {
         Ok(command) => command,
         Err(reason) => return Ok(Some(reason)),
@@ -226,6 +240,7 @@ async fn create(target: &Target, index: &SearchIndex) -> Result<Option<String>, 
 
 /// What became of the search indexes of one attempt. They are not in the cursor, since each attempt tries all of them again.
 pub(super) struct SearchIndexes {
+    /// Those that were not tried yet.
     waiting: Vec<SearchIndex>,
     /// Those that the target has accepted, until they are looked up there.
     accepted: Vec<SearchIndex>,
@@ -270,7 +285,7 @@ impl Load<'_> {
     async fn create_search_indexes(&self, due: Vec<SearchIndex>, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
         for index in due {
             let rejection = if self.is_new_collection(&index.on) {
-                recreate(self.target, &index).await?
+                drop_and_create(self.target, &index).await?
             } else {
                 create_search_index(self.target, &index).await?
             };
@@ -283,7 +298,8 @@ impl Load<'_> {
     }
 
     /// Whether this attempt has put the collection in place. An index that it has already is then one of the former collection,
-    /// also if its status does not show that yet.
+    /// also if its status does not show that yet. A resumed load cannot tell, since an earlier attempt may have created the
+    /// index.
     fn is_new_collection(&self, name: &Namespace) -> bool {
         !self.resumed
             && matches!(self.progress.stage(name), Some(Stage::Done { .. }))

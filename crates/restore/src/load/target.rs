@@ -1,4 +1,14 @@
 //! The connection to the MongoDB that is written to.
+//!
+//! These methods run a command, and repeat it after temporary errors:
+//!
+//! | method | use |
+//! |---|---|
+//! | `run` | the usual one; its error is worded for users |
+//! | `try_run` | returns the driver's error, so that the caller can look at its code |
+//! | `run_raw` | takes encoded BSON, and also tells whether the command was sent more than once |
+//! | `ask` | for optional information; a rejection is `None` |
+//! | `listed` | reads all documents of a cursor |
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -86,14 +96,19 @@ pub mod code {
 #[derive(Clone, Debug)]
 pub struct Target {
     pub(super) connection: Arc<LazyConnection>,
+    /// Takes the place of the driver in the simulation.
     pub(crate) transport: Option<Arc<dyn TargetTransport>>,
+    /// A follower's check before each write.
     pub(super) guard: Option<Arc<dyn Guard>>,
+    /// The connection string without credentials.
     shown: String,
     listener: Listener,
+    /// Whether commands are repeated after temporary errors.
     is_retried: bool,
     has_login: bool,
     /// Set once its hosts or its answers have shown a provider.
     provider: Arc<OnceLock<Provider>>,
+    /// See [`Target::withholding_messages`].
     pub(crate) withholds_messages: bool,
 }
 
@@ -187,14 +202,14 @@ impl Target {
         deployment: &str,
         uri: &str,
         connections: u32,
-        selection: Duration,
+        selection_timeout: Duration,
         app_name: Option<String>,
     ) -> Result<Target, LoadError> {
         let shown = redact::uri(uri);
         let mut options = address::read(uri).await.map_err(|detail| LoadError::Uri { detail })?;
         options.app_name = app_name.or(options.app_name);
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
-        options.server_selection_timeout.get_or_insert(selection);
+        options.server_selection_timeout.get_or_insert(selection_timeout);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
 
         let has_login = options.credential.is_some();
@@ -303,6 +318,7 @@ impl Target {
         })
     }
 
+    /// The error for a server that cannot be the target of this restore.
     pub(crate) fn unfit(&self, reason: impl Into<String>) -> LoadError {
         LoadError::Unfit {
             target: self.shown.clone(),
@@ -516,7 +532,8 @@ struct Retries<'a> {
 }
 
 impl Retries<'_> {
-    /// Reports that the target answers again, if an attempt had failed.
+    /// Reports that the target answers again, if an attempt had failed. Returns the result, and whether there was such an
+    /// attempt.
     fn succeed<T>(&self, done: T) -> (T, bool) {
         if self.repeated {
             self.target.listener.notify(None);
