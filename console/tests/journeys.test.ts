@@ -94,6 +94,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await orders.updateMany({}, { $set: { status: "lost" } });
     await orders.updateOne({ _id: 2 }, { $set: { status: "found" } });
     await orders.updateOne({ _id: 3 }, { $set: { customer: 99 } });
+    await shop.stored();
     const all = () => orders.find().sort("_id").toArray();
     const damaged = await all();
     async function review() {
@@ -118,6 +119,7 @@ for (const device of ["mouse", "keyboard"] as const) {
       await all(),
       sampleOrders(9).map((order, index) => ({ ...order, ...later[index] })),
     );
+    await shop.stored();
     await user.follow("Undo this undo");
     await review();
     await user.press("Start undo");
@@ -138,6 +140,8 @@ for (const device of ["mouse", "keyboard"] as const) {
       }),
     );
     async function search() {
+      // The page searches once, and a slow agent may not have sent the last writes.
+      await shop.stored();
       await user.open("deployments/shop/timeline");
       await user.type("Since", before);
       await user.press("Search");
@@ -165,6 +169,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await Promise.all(all.map((orders) => orders.insertMany(sampleOrders(1))));
     const before = await shop.stored();
     await Promise.all(all.map((orders) => orders.deleteMany({})));
+    await shop.stored();
 
     await user.signIn(servers.adminKey);
     await user.open("deployments/shop/timeline");

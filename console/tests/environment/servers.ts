@@ -4,7 +4,7 @@ import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -15,6 +15,8 @@ import { comparePositions, positionText } from "../../src/model/instant";
 
 /** Only a hang takes this long, also on a loaded machine. */
 export const PATIENCE_MS = 120_000;
+/** Above the ports of the tests in Rust, and below those that the kernel uses for outgoing connections. */
+const PORTS = { from: 19_000, to: 19_400 };
 
 /** Repeats `attempt` until it gives something. Errors count as not yet. */
 export async function eventually<T>(what: string, attempt: () => Promise<T>) {
@@ -36,12 +38,26 @@ function variable(name: string) {
   return value;
 }
 
+/** Returns nothing if the port is in use. */
+function listen(port: number) {
+  const server = createServer().listen(port, "127.0.0.1").unref();
+  return once(server, "listening").then(
+    () => server,
+    () => undefined,
+  );
+}
+
+/** A port is unused until its server has started. So a listener on the next one reserves it until this process ends. */
 async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), "close");
-  return port;
+  for (let port = PORTS.from; port < PORTS.to; port += 2) {
+    const reservation = await listen(port + 1);
+    const trial = reservation && (await listen(port));
+    if (!trial) continue;
+
+    await once(trial.close(), "close");
+    return port;
+  }
+  throw new Error("no free port on the loopback interface");
 }
 
 export class Servers {

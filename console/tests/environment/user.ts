@@ -99,6 +99,8 @@ export class User {
 
   /** Sends the form of a dialog, and waits until the daemon has accepted it. */
   async submit(name: string) {
+    // A part that is still loading would move the button during the click.
+    await this.page.locator("dialog .loading").first().waitFor({ state: "detached" });
     await this.press(name, this.page.getByRole("dialog"));
     await this.page.getByRole("dialog").waitFor({ state: "detached" });
   }
