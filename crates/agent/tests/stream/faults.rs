@@ -85,7 +85,10 @@ async fn the_roles_backup_and_cluster_monitor_suffice_and_their_lack_is_reported
     admin.run_command(roles).await.unwrap();
     check::caught_up(&receiver, &root).await;
     check::the_chain_is_the_oplog(&receiver, &root).await;
-    assert_eq!(receiver.kept().order_faults, [], "the fault is withdrawn");
+    until("the fault is withdrawn", async || {
+        receiver.kept().order_faults.is_empty()
+    })
+    .await;
     assert!(
         receiver
             .kept()

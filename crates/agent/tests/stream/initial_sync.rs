@@ -132,12 +132,12 @@ async fn an_initial_sync_under_writes_brings_every_document_and_a_gap_free_chain
                 .iter()
                 .all(|meta| meta.db != "local" && meta.name != "system.sessions")
         );
-        let scan = kept.last_poll.as_ref().and_then(|poll| poll.scan).unwrap();
-        assert!(
-            scan.documents >= 10_000 / 2 && scan.bytes_estimated > 30 << 20,
-            "{scan:?}"
-        );
     }
+    until("a poll reports the size of the scan", async || {
+        let scan = receiver.kept().last_poll.as_ref().and_then(|poll| poll.scan);
+        scan.is_some_and(|scan| scan.documents >= 10_000 / 2 && scan.bytes_estimated > 30 << 20)
+    })
+    .await;
     agent.stop().await;
 }
 

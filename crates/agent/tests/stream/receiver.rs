@@ -52,8 +52,8 @@ pub struct Kept {
     pub mistreat_every: u64,
     /// How many slices of each part are accepted; `None` for all.
     pub slices_at_most: Option<u32>,
-    /// Whether oplog slices are refused, as by a store that is down.
-    pub refuses_oplog: bool,
+    /// An oplog slice with this text is refused, as by a store that is down.
+    pub refuses_oplog_with: Option<&'static str>,
     /// How many slices were refused for one of these reasons.
     pub slices_refused: u64,
     requests: u64,
@@ -163,6 +163,10 @@ impl Receiver {
         let every = kept.mistreat_every;
         (every > 0 && kept.requests.is_multiple_of(every)).then(|| kept.requests / every % 3)
     }
+}
+
+pub fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 fn json<T: Serialize>(value: &T) -> Answer {
@@ -354,11 +358,13 @@ impl Kept {
     }
 
     fn oplog(&mut self, body: Bytes) -> Answer {
-        if self.refuses_oplog {
+        let frame = Frame::open(FrameKind::OplogSlice, body).unwrap();
+        if let Some(text) = self.refuses_oplog_with
+            && contains(&frame.payload().unwrap(), text)
+        {
             self.slices_refused += 1;
             return Err(RequestError::new(RequestErrorKind::Unavailable, "the store is down"));
         }
-        let frame = Frame::open(FrameKind::OplogSlice, body).unwrap();
         let header: OplogSliceHeader = frame.header().unwrap();
         self.current(header.incarnation)?;
         let Some(tip) = self.tip.clone() else {

@@ -11,7 +11,7 @@ use mongodb::Client;
 use crate::agent::{Agent, protect};
 use crate::check;
 use crate::mongod::{ReplicaSet, until};
-use crate::receiver::Receiver;
+use crate::receiver::{Receiver, contains};
 
 async fn write_on(client: Client, rounds: i32) {
     let collection = client.database("shop").collection::<Document>("c");
@@ -105,9 +105,10 @@ async fn what_was_read_arrives_although_source_and_service_fail_together() {
         settings.source_timeout = Duration::from_secs(3)
     });
     check::caught_up(&receiver, set.client()).await;
-    receiver.kept().refuses_oplog = true;
+    let id = "the last order";
+    receiver.kept().refuses_oplog_with = Some(id);
     let collection = set.client().database("shop").collection::<Document>("c");
-    collection.insert_one(doc! { "_id": "the last order" }).await.unwrap();
+    collection.insert_one(doc! { "_id": id }).await.unwrap();
     until("the agent has read it", || async { receiver.kept().slices_refused > 4 }).await;
     set.kill(0);
     until("the agent has lost its source", || async {
@@ -116,8 +117,8 @@ async fn what_was_read_arrives_although_source_and_service_fail_together() {
     .await;
     // Its remaining attempts to read fail meanwhile.
     tokio::time::sleep(Duration::from_secs(10)).await;
-    receiver.kept().refuses_oplog = false;
-    let is_it = |entry: &Vec<u8>| entry.windows(14).any(|bytes| bytes == b"the last order");
+    receiver.kept().refuses_oplog_with = None;
+    let is_it = |entry: &Vec<u8>| contains(entry, id);
     until("it arrives", || async { receiver.kept().entries.iter().any(is_it) }).await;
     agent.stop().await;
 }
