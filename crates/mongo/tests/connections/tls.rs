@@ -45,10 +45,20 @@ async fn mongod(files: &Path, key: &str) -> Mongod {
         .unwrap()
 }
 
-/// Pings a server. The error is what a user would read.
+/// Pings a server that must answer, however slow the machine is.
+async fn connect(uri: &str) {
+    ping(uri, Duration::from_secs(60)).await.unwrap();
+}
+
+/// Pings a server briefly, since the driver reports a fault only when its time is over.
 async fn ask(uri: &str) -> Result<(), String> {
+    ping(uri, Duration::from_secs(3)).await
+}
+
+/// The error is what a user would read.
+async fn ping(uri: &str, timeout: Duration) -> Result<(), String> {
     let mut options = ConnectionString::parse(uri)?.options().await.unwrap();
-    options.server_selection_timeout = Some(Duration::from_secs(3));
+    options.server_selection_timeout = Some(timeout);
     let client = headwater_mongo::client(options)?;
     let answer = client.database("admin").run_command(doc! { "ping": 1 }).await;
     answer.map(|_| ()).map_err(|e| message::plain(&e.kind.to_string()))
@@ -57,7 +67,7 @@ async fn ask(uri: &str) -> Result<(), String> {
 #[tokio::test]
 async fn the_messages_of_tls_faults_lead_to_a_connection() {
     if let Ok(uri) = std::env::var(CHILD) {
-        return ask(&uri).await.unwrap();
+        return connect(&uri).await;
     }
     let folder = TempDir::new().unwrap();
     let files = folder.path();
@@ -111,7 +121,7 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
     let (_, command) = message.split_once("convert the file: ").unwrap();
     let typed = "-topk8 -passin pass:hu%sh -passout pass:hu%sh";
     shell(files, &command.replace("-topk8", typed)).await;
-    ask(&format!("{trusting}&{}=hu%25sh", own("new.pem"))).await.unwrap();
+    connect(&format!("{trusting}&{}=hu%25sh", own("new.pem"))).await;
     let message = ask(&format!("{trusting}&{}=other", own("new.pem"))).await.unwrap_err();
     assert!(message.contains("new.pem cannot be decrypted with"), "{message}");
 
