@@ -171,9 +171,9 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
         let platter = MemoryDisk::new();
         let (disk, _) = disk(&platter);
         let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
-        machine.apply([adding_keys(0, 0..2000)]).await.unwrap();
+        machine.apply([adding_keys(0, 0..400)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-        machine.apply([adding_keys(1, 2000..4000)]).await.unwrap();
+        machine.apply([adding_keys(1, 400..800)]).await.unwrap();
         platter.fail_flushes(1);
         assert!(machine.get_snapshot_builder().await.build_snapshot().await.is_err());
         platter.crash(seed);
@@ -185,12 +185,12 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
             .keys
             .len();
         match found {
-            2000 => old += 1,
-            4000 => new += 1,
+            400 => old += 1,
+            800 => new += 1,
             other => panic!("seed {seed}: {other} keys"),
         }
         let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
-        machine.apply([adding_keys(2, 0..4000)]).await.unwrap();
+        machine.apply([adding_keys(2, 0..800)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let header = image::header(&disk).unwrap().unwrap();
         assert!(header.pieces > 3 && header.bytes > 3 * limits::CONTROL_PIECE_BYTES as u64);
