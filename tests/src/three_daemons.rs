@@ -4,7 +4,7 @@ mod verification;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use headwater_testkit::until_with_backoff;
 use serde_json::Value;
 
@@ -263,7 +263,8 @@ impl ThreeDaemons {
         self.headwater.json(&["cluster", "status"]).await
     }
 
-    /// Waits until every daemon votes and answers, and there is a leader.
+    /// Waits until every daemon votes and answers, and there is a leader. Another election may follow at any moment, above all
+    /// when a daemon returns with the higher term that it reached while it heard no leader.
     pub async fn until_whole(&self) -> Result<()> {
         let wanted = self.daemons.len();
         let whole = move |view: &Value| {
@@ -276,12 +277,10 @@ impl ThreeDaemons {
         outcome.with_context(|| self.logs())
     }
 
-    /// The daemon that owns the only replica set.
+    /// Waits until a daemon owns the only replica set, and returns it.
     pub async fn owner(&self) -> Result<usize> {
-        let view = self.view().await?;
-        self.place_of(&view, |node| {
-            node["replica_sets"].as_array().is_some_and(|sets| !sets.is_empty())
-        })
+        let owns = |node: &Value| node["replica_sets"].as_array().is_some_and(|sets| !sets.is_empty());
+        self.until_daemon("an owner", owns).await
     }
 
     /// The daemon that owns the replica set with this name, such as `shop/rs0`.
@@ -291,10 +290,7 @@ impl ThreeDaemons {
                 .as_array()
                 .is_some_and(|sets| sets.contains(&set.into()))
         };
-        self.until("an owner", &["cluster", "status"], |view| {
-            self.place_of(view, owns).ok()
-        })
-        .await
+        self.until_daemon("an owner", owns).await
     }
 
     /// Waits until another daemon than this one owns the only replica set.
@@ -308,44 +304,44 @@ impl ThreeDaemons {
         self.until("another owner", &["cluster", "status"], moved).await
     }
 
-    /// The leader.
+    /// Waits until a daemon leads, and returns it.
     pub async fn leader(&self) -> Result<usize> {
-        let view = self.view().await?;
-        self.place_of(&view, |node| node["leader"] == true)
+        self.until_daemon("a leader", |node| node["leader"] == true).await
     }
 
-    /// The node number of a daemon.
+    /// Waits until a daemon has a node number, and returns the newest.
     pub async fn node_at(&self, number: usize) -> Result<u64> {
-        let (view, address) = (self.view().await?, self.daemons[number].address());
-        let nodes = view["nodes"].as_array().into_iter().flatten();
-        let found = nodes.filter(|node| node["address"] == address.as_str());
-        let id = found.filter_map(|node| node["id"].as_u64()).next_back();
-        id.with_context(|| format!("no node at {address} in {view}"))
+        let address = self.daemons[number].address();
+        let newest = |view: &Value| {
+            let nodes = view["nodes"].as_array()?.iter();
+            let found = nodes.filter(|node| node["address"] == address.as_str());
+            found.filter_map(|node| node["id"].as_u64()).max()
+        };
+        self.until("the number of a node", &["cluster", "status"], newest).await
     }
 
-    /// The agent that streams the only replica set, according to its owner.
+    /// Waits until the owner names the agent that streams the only replica set. A new owner knows none before the first report.
     pub async fn streaming_agent(&self) -> Result<usize> {
-        let status = self.headwater.json(&["status"]).await?;
-        let id = status.pointer("/replica_sets/0/agent/id").and_then(Value::as_str);
-        let id = id.with_context(|| format!("no agent streams: {status}"))?;
-        for number in 0..self.agents.len() {
-            let file = self.headwater.folder().join(format!("agent-{number}.id"));
-            if std::fs::read_to_string(file)?.trim() == id {
-                return Ok(number);
-            }
-        }
-        bail!("agent {id} does not belong to this test")
+        let streaming = |status: &Value| {
+            let id = status.pointer("/replica_sets/0/agent/id")?.as_str()?;
+            (0..self.agents.len()).find(|number| {
+                let file = self.headwater.folder().join(format!("agent-{number}.id"));
+                std::fs::read_to_string(file).is_ok_and(|own| own.trim() == id)
+            })
+        };
+        self.until("an agent that streams", &["status"], streaming).await
     }
 
-    fn place_of(&self, view: &Value, wanted: impl Fn(&Value) -> bool) -> Result<usize> {
-        let nodes = view["nodes"].as_array().context("no nodes")?;
-        let node = nodes.iter().find(|node| wanted(node));
-        let address = node.with_context(|| format!("no such node in {view}"))?["address"].clone();
-        let place = self
-            .daemons
-            .iter()
-            .position(|place| address == place.address().as_str());
-        place.with_context(|| format!("no daemon at {address}"))
+    /// Waits until the cluster shows a wanted node, and returns its daemon.
+    async fn until_daemon(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<usize> {
+        let ask = || async { Ok(self.view().await.ok().and_then(|view| self.place_of(&view, &wanted))) };
+        until_with_backoff(what, ask).await.with_context(|| self.logs())
+    }
+
+    fn place_of(&self, view: &Value, wanted: impl Fn(&Value) -> bool) -> Option<usize> {
+        let node = view["nodes"].as_array()?.iter().find(|node| wanted(node))?;
+        let address = node["address"].as_str()?;
+        self.daemons.iter().position(|place| place.address() == address)
     }
 
     /// Repeats a command with JSON output until it succeeds and `wanted` finds a value in it. Failures are ignored, since

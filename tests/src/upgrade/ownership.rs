@@ -17,22 +17,11 @@ impl Rolling<'_> {
 
     async fn order(&self, what: &str, daemons: &[usize]) -> Result<()> {
         for daemon in daemons {
-            let node = crate::until("the node's number", || async {
-                Ok(self.trio.node_at(*daemon).await.ok())
-            })
-            .await?;
-            let node = node.to_string();
+            let node = self.trio.node_at(*daemon).await?.to_string();
             let order = ["cluster", what, &node];
             self.trio.until(&order.join(" "), &order, |_| Some(())).await?;
         }
         Ok(())
-    }
-
-    /// Waits for an owner of the replica set.
-    pub async fn owner(&self) -> Result<usize> {
-        crate::until("an owner", || async { Ok(self.trio.owner().await.ok()) })
-            .await
-            .with_context(|| self.trio.logs())
     }
 
     /// Drains all other daemons, so that this one owns the replica set.
@@ -50,7 +39,7 @@ impl Rolling<'_> {
 
     /// Moves the replica set from a daemon of the other build to one of this build, by draining its owner or by killing it.
     pub async fn move_to(&mut self, build: Build, end: End) -> Result<()> {
-        let owner = self.owner().await?;
+        let owner = self.trio.owner().await?;
         let mut drained = self.others_of(self.builds[owner], owner);
         self.order("drain", &drained).await?;
         match end {
@@ -61,7 +50,7 @@ impl Rolling<'_> {
             }
             End::Killed => self.lose(owner).await?,
         }
-        let now = self.owner().await?;
+        let now = self.trio.owner().await?;
         ensure!(
             self.builds[now] == build,
             "the replica set went from daemon {owner} to daemon {now}\n{}",
@@ -98,7 +87,7 @@ impl Rolling<'_> {
         // The next leader is random; in the worst case, each of two is equally likely. So 16 failures in a row have a chance
         // of 1 in 65,536.
         for _ in 0..16 {
-            let leader = crate::until("a leader", || async { Ok(self.trio.leader().await.ok()) }).await?;
+            let leader = self.trio.leader().await?;
             if self.builds[leader] == build {
                 return Ok(());
             }

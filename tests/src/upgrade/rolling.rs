@@ -169,7 +169,7 @@ impl Rolling<'_> {
                 Ok(())
             }
             Step::Move { to, end, restoring } => {
-                let owner = self.owner().await?;
+                let owner = self.trio.owner().await?;
                 if self.builds[owner] == to {
                     self.move_to(to.other(), End::Stopped).await?;
                     self.count(Event::HandedOverTo(to.other()));

@@ -4,6 +4,7 @@
 //! How long a failover may take is tested in virtual time, by `simulation/src/failover.rs`.
 
 use anyhow::{Result, ensure};
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -137,9 +138,12 @@ async fn a_daemon_is_drained_removed_and_one_that_lost_its_disk_is_replaced() ->
     let before = trio.node_at(lost).await?;
     trio.wipe(lost)?;
     trio.start_daemon(lost).await?;
+    // A daemon that has not heard of the new node yet still shows a whole cluster, with the old one.
+    until_with_backoff("the daemon to get a new number", || async {
+        Ok((trio.node_at(lost).await? > before).then_some(()))
+    })
+    .await?;
     trio.until_whole().await?;
-    let after = trio.node_at(lost).await?;
-    ensure!(after > before, "node {before} came back under its old number");
     trio.until_applied(source.mark("after the loss").await?).await?;
     let leaving = trio.node_at(owner).await?.to_string();
     trio.commands().json(&["cluster", "remove", &leaving]).await?;
@@ -167,7 +171,11 @@ async fn the_agent_that_streams_is_killed_then_frozen_and_the_other_goes_on() ->
             .await?;
         let took = began.elapsed();
         eprintln!("the other agent streams, {:.1} s after", took.as_secs_f64());
-        ensure!(trio.streaming_agent().await? != agent);
+        // The status names an agent after its first report, which may follow its first slice.
+        until_with_backoff("the status to name the other agent", || async {
+            Ok((trio.streaming_agent().await? != agent).then_some(()))
+        })
+        .await?;
         if kill {
             trio.start_agent(agent)?
         } else {

@@ -63,8 +63,10 @@ async fn a_leader_that_dies_between_asked_and_sealed_changes_nothing() -> Result
         .until("the checkpoint time to be known", &show, |view| position(&view["at"]))
         .await?;
     let lost = lose_the_leader(&mut trio).await?;
+    // A daemon knows its new leader before it has applied the last commands of the former one.
+    let with_time = |view: &Value| position(&view["at"]).map(|_| view.clone());
     let view = trio
-        .until("what the other nodes report about it", &show, |view| Some(view.clone()))
+        .until("the other nodes to know the checkpoint time", &show, with_time)
         .await?;
     ensure!(
         view["complete"] == false && position(&view["at"]) == Some(checkpoint_time),

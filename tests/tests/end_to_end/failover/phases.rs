@@ -106,7 +106,9 @@ async fn an_owner_lost_in_flush_compaction_snapshot_or_restore_is_followed_by_an
     ] {
         let seen = watches(&trio)?;
         if message.starts_with("image") {
-            trio.commands().json(&["snapshot", "take", "default"]).await?;
+            // The last fault has only just ended, so an election may still reject the request.
+            let take = ["snapshot", "take", "default"];
+            trio.until("a snapshot to be asked for", &take, |_| Some(())).await?;
         }
         struck(&mut trio, seen, message, strike).await?;
     }
