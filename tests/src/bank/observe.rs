@@ -17,6 +17,10 @@ use crate::headwater::Headwater;
 use crate::sharded::Shared;
 use crate::until;
 
+/// An option of `deployment add` that leaves a cluster only its first scheduled checkpoint. With the daemon's own interval, a
+/// cluster gets one at each quarter of an hour, which waits for a test's open transaction and blocks the test's request.
+pub const NO_LATER_CHECKPOINTS: &str = "--snapshot-interval=51w";
+
 /// What was observed during a run.
 #[derive(Debug, Default)]
 pub struct Seen {
@@ -166,7 +170,7 @@ pub async fn until_stored(headwater: &Headwater, at: Timestamp) -> Result<()> {
         .await
 }
 
-/// Waits until the initial syncs of all members are complete.
+/// Waits until the initial syncs of all members are complete, and each has the first snapshot with which its range begins.
 pub async fn until_complete(headwater: &Headwater, members: usize) -> Result<Vec<Value>> {
     until("all members to be complete", || async {
         let shown = headwater
@@ -174,7 +178,8 @@ pub async fn until_complete(headwater: &Headwater, members: usize) -> Result<Vec
             .await
             .unwrap_or_default();
         let all = shown["replica_sets"].as_array().cloned().unwrap_or_default();
-        let complete = all.iter().filter(|set| set["phase"] == "complete").count();
+        let is_complete = |set: &&Value| set["phase"] == "complete" && !set["restorable"].is_null();
+        let complete = all.iter().filter(is_complete).count();
         Ok((complete == members).then_some(all))
     })
     .await

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use bson::{Bson, Document, Timestamp, doc};
+use tokio::time::{Duration, Instant, sleep};
 
 use super::CONFIG;
 use crate::mongos::Mongos;
 use crate::replica_set::ReplicaSet;
+use crate::until::PATIENCE;
 use crate::wire::{Wire, first_batch};
 
 const ZERO: Timestamp = Timestamp { time: 0, increment: 0 };
@@ -139,7 +141,7 @@ impl Router {
                 if let (_, Some(time)) = &latest {
                     command.insert("$clusterTime", Bson::clone(time));
                 }
-                let reply = self.on(member, "admin", command).await?;
+                let reply = self.append_note(member, &command).await?;
                 let at = reply.get_timestamp("operationTime")?;
                 if at > latest.0 {
                     latest = (at, reply.get("$clusterTime").cloned());
@@ -148,6 +150,18 @@ impl Router {
             level = if level == ZERO { latest.0 } else { level };
         }
         Ok(level)
+    }
+
+    /// Sends an `appendOplogNote`, which fails at once if the server cannot get its global lock.
+    async fn append_note(&mut self, member: &str, command: &Document) -> Result<Document> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            match self.on(member, "admin", command.clone()).await {
+                Err(error) if error.to_string().contains("LockFailed") && Instant::now() < end => {}
+                reply => return reply,
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
     }
 }
 

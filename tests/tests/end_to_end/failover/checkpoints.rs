@@ -1,7 +1,7 @@
 //! Checkpoints of a sharded cluster whose leader is killed in the middle.
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::bank::observe::{ask, outcome, position, until_complete};
+use headwater_tests::bank::observe::{NO_LATER_CHECKPOINTS, ask, outcome, position, until_complete};
 use headwater_tests::bank::restored::Restored;
 use headwater_tests::bank::{Bank, NS, Truth, add};
 use headwater_tests::{Cluster, TestEnvironment, ThreeDaemons, Transaction};
@@ -27,7 +27,7 @@ async fn a_leader_that_dies_between_asked_and_sealed_changes_nothing() -> Result
     let mut trio = ThreeDaemons::start(env.headwater()?, 3).await?;
     let uri = cluster.uri();
     trio.commands()
-        .json(&["deployment", "add", "shop", "--uri", &uri])
+        .json(&["deployment", "add", "shop", "--uri", &uri, NO_LATER_CHECKPOINTS])
         .await?;
     for agent in 0..2 {
         trio.start_agent(agent)?;

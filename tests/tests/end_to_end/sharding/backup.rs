@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Document, Timestamp, doc};
 use futures::TryStreamExt;
-use headwater_tests::bank::observe::{self, position, until_complete, until_stored};
+use headwater_tests::bank::observe::{self, NO_LATER_CHECKPOINTS, position, until_complete, until_stored};
 use headwater_tests::bank::restored::instant;
 use headwater_tests::bank::{Bank, Business, NS, Truth, add};
 use headwater_tests::{
@@ -254,7 +254,14 @@ async fn a_checkpoint_waits_for_an_earlier_prepared_transaction_even_if_the_daem
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     headwater
-        .json(&["deployment", "add", "shop", "--uri", &cluster.uri()])
+        .json(&[
+            "deployment",
+            "add",
+            "shop",
+            "--uri",
+            &cluster.uri(),
+            NO_LATER_CHECKPOINTS,
+        ])
         .await?;
     until_complete(&headwater, 3).await?;
     let list = ["snapshot", "list", "shop"];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
-use headwater_tests::bank::observe::{ask, outcome, until_complete};
+use headwater_tests::bank::observe::{NO_LATER_CHECKPOINTS, ask, outcome, until_complete};
 use headwater_tests::bank::{self, Bank, NS, Plan, add};
 use headwater_tests::sharded::CONFIG;
 use headwater_tests::until::{PATIENCE, until};
@@ -16,7 +16,7 @@ async fn protected(env: &TestEnvironment, cluster: &Cluster, more: &[&str]) -> R
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     let uri = cluster.uri();
-    let add = ["deployment", "add", "shop", "--uri", &uri];
+    let add = ["deployment", "add", "shop", "--uri", &uri, NO_LATER_CHECKPOINTS];
     headwater.json(&[&add, more].concat()).await?;
     until_complete(&headwater, 3).await?;
     // The first scheduled checkpoint is due at once. If it began later, it would wait for what a test leaves open.

@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::Mutex;
 
 use super::*;
+use crate::setup::shop::succeeds;
 
 const SEEDS_IN_ROUND: u64 = 25;
 /// In a cluster, so many collections of a round are sharded. The others have a unique index.
@@ -83,7 +84,7 @@ async fn rounds(site: &Site<'_>, seeds: u64) -> Result<()> {
             .with_context(|| format!("HEADWATER_SEED={}", number * SEEDS_IN_ROUND))?;
         println!("up to seed {}: {tally:?}", (number + 1) * SEEDS_IN_ROUND - 1);
         if number % 3 == 2 {
-            ask(site.headwater, "snapshot take default --wait").await?;
+            succeeds(site.headwater, "snapshot take default --wait").await?;
         }
     }
     ensure!(

@@ -8,6 +8,7 @@ use super::*;
 use crate::dbpath::replicated::{Started, address, text};
 use crate::dbpath::shop::commands;
 use crate::setup::case::{count, fill, says, server};
+use crate::setup::shop::succeeds;
 
 const RELEASE: &str = "8.0";
 
@@ -31,7 +32,7 @@ async fn jobs_restore_a_sharded_cluster_although_one_is_killed() -> Result<()> {
     let node = node(&plane, &program)?;
     let install = plane.helm("install prod", "-f values.yaml --wait --wait-for-jobs --timeout=1h");
     let (_, (user, running)) = tokio::try_join!(install, bring_up(&env, &node))?;
-    let snapshot = user.json(&["snapshot", "take", "default", "--wait"]).await?;
+    let snapshot = succeeds(&user, "snapshot take default --wait").await?;
     let (at, store) = (text(&snapshot, "/id")?, node.pods("daemon", 3).await?.remove(0));
     let list = ["snapshot", "list", "default", &store.argument("--config=")?];
     until("the snapshot in the catalog", || async {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, Timestamp, doc};
-use headwater_tests::bank::observe::position;
+use headwater_tests::bank::observe::{NO_LATER_CHECKPOINTS, position};
 use headwater_tests::bank::restored::{Restored, instant};
 use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, Router, TestEnvironment, until};
 use serde_json::Value;
@@ -46,13 +46,14 @@ pub fn servers(version: &str) -> ReplicaSetSpec {
     }
 }
 
-/// Protects a cluster as `shop`, and waits for its first checkpoint.
+/// Protects a cluster as `shop`, and waits for its only scheduled checkpoint.
 pub async fn protected(env: &TestEnvironment, cluster: &Cluster) -> Result<Headwater> {
     // These tests drop all that a cluster has, and restore the empty points in time too. After a loss, those would be rejected.
     let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_LOSS_SHARE", "0%");
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
-    let add = ["deployment", "add", "shop", "--uri", &cluster.uri()];
+    let uri = cluster.uri();
+    let add = ["deployment", "add", "shop", "--uri", &uri, NO_LATER_CHECKPOINTS];
     headwater.json(&add).await?;
     let is_sealed = |list: &Value| {
         let mut all = list.as_array()?.iter();

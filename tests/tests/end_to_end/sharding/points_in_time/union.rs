@@ -60,7 +60,8 @@ async fn the_same_id_on_two_shards_and_an_index_on_one_are_named() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rename_that_waits_is_whole_and_a_part_that_vanishes_is_an_error() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start_with(&env, 2, servers("8.0")).await?;
+    let spec = servers("8.0").parameter("transactionLifetimeLimitSeconds", 600);
+    let cluster = Cluster::start_with(&env, 2, spec).await?;
     let mut router = cluster.router().await?;
     router.create_database("d", "sh0").await?;
     spread(&mut router, "d.orders").await?;
@@ -98,8 +99,7 @@ async fn a_rename_that_waits_is_whole_and_a_part_that_vanishes_is_an_error() -> 
         let diff = ["diff", "shop", "--from", &format!("snapshot:{first}"), "--to", &at];
         let diff = headwater.json(&diff).await?;
         ensure!(diff["collections"].as_array().is_some_and(Vec::is_empty), "{diff}");
-        // A scheduled checkpoint may be waiting already.
-        headwater.run(["snapshot", "take", "shop"]).await?;
+        headwater.json(&["snapshot", "take", "shop"]).await?;
         let waits = |list: &serde_json::Value| list.to_string().contains("rename of d.orders").then_some(());
         headwater
             .until("a checkpoint to wait", &["snapshot", "list", "shop"], waits)
