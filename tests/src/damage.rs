@@ -1,20 +1,32 @@
 //! Damages files that a node has stored in its own folder.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 use crate::Headwater;
 
+/// `None` if the file is gone. A running daemon renames and deletes files between their listing and their use.
+pub fn unless_gone<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// All files in the store of this node whose path contains `part`, largest first.
 pub fn objects(headwater: &Headwater, part: &str) -> Result<Vec<PathBuf>> {
-    fn walk(folder: &Path, found: &mut Vec<(u64, PathBuf)>) -> Result<()> {
+    fn walk(folder: &Path, found: &mut Vec<(u64, PathBuf)>) -> io::Result<()> {
         for entry in std::fs::read_dir(folder)? {
             let entry = entry?;
-            if entry.file_type()?.is_dir() {
-                walk(&entry.path(), found)?
+            let Some(metadata) = unless_gone(entry.metadata())? else {
+                continue;
+            };
+            if metadata.is_dir() {
+                unless_gone(walk(&entry.path(), found))?;
             } else {
-                found.push((entry.metadata()?.len(), entry.path()))
+                found.push((metadata.len(), entry.path()));
             }
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_model::Ts;
+use headwater_tests::damage::{objects, unless_gone};
 use headwater_tests::verification::{comes_back, position, until_complete};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons};
 use serde_json::Value;
@@ -26,23 +27,15 @@ async fn insert_secrets(source: &ReplicaSet, from: i32) -> Result<()> {
     Ok(())
 }
 
-/// Reads every file below a folder, by relative path.
-fn files(root: &Path, at: &Path, found: &mut BTreeMap<PathBuf, Vec<u8>>) -> Result<()> {
-    for entry in std::fs::read_dir(at)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            files(root, &path, found)?;
-        } else {
-            found.insert(path.strip_prefix(root)?.to_owned(), std::fs::read(&path)?);
-        }
-    }
-    Ok(())
-}
-
+/// Reads every object of the store, by relative path.
 fn stored(headwater: &Headwater) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let root = headwater.node_folder().join("store");
     let mut found = BTreeMap::new();
-    files(&root, &root, &mut found)?;
+    for path in objects(headwater, "")? {
+        if let Some(bytes) = unless_gone(std::fs::read(&path))? {
+            found.insert(path.strip_prefix(&root)?.to_owned(), bytes);
+        }
+    }
     found.retain(|path, _| !path.starts_with(".tmp"));
     Ok(found)
 }
