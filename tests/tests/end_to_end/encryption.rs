@@ -11,6 +11,8 @@ use headwater_tests::verification::{comes_back, position, until_complete};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons};
 use serde_json::Value;
 
+use crate::setup::shop::until_catalogued;
+
 const SECRETS: [&str; 4] = ["vaultdatabase", "ledgercollection", "PLANTEDWORD", "plantedfield"];
 
 async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
@@ -246,6 +248,7 @@ async fn what_is_sealed_comes_back_from_the_store_with_its_master_key_and_not_wi
     trio.start_agent(0)?;
     trio.until_complete().await?;
     trio.until_snapshot_taken().await?;
+    until_catalogued(trio.commands(), &trio.commands().shared_store()).await?;
     insert_secrets(&source, 1000).await?;
     let instant = source.mark("before the loss").await?;
     trio.until_applied(instant).await?;

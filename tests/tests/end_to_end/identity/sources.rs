@@ -100,6 +100,9 @@ async fn a_replica_set_that_is_restored_in_place_begins_a_new_incarnation() -> R
     restore(&mut case, &first).await?;
     fill_again(&application, 10..20).await?;
     until_alert(&case.headwater, "was restored or replaced").await?;
+    // The alert comes with the hold, which is placed before the incarnation begins.
+    case.until_status("a second incarnation", |set| set["incarnation"] != 1)
+        .await?;
     assert_eq!(until_protected(&case.headwater, 1).await?, [2]);
 
     // Neither an election nor a reconfiguration begins an incarnation.
@@ -115,6 +118,8 @@ async fn a_replica_set_that_is_restored_in_place_begins_a_new_incarnation() -> R
     // Another tool puts earlier files back, with the same id.
     replace_files(case.source.member_mut(0), &files).await?;
     until_alert(&case.headwater, "the source was restored or rolled back").await?;
+    case.until_status("a third incarnation", |set| set["incarnation"] != 2)
+        .await?;
     assert_eq!(until_protected(&case.headwater, 1).await?, [3]);
 
     // The application has seen the terms of the later lives by now.
