@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open, sums};
+use headwater_tests::ports::free_port;
 use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
 
 /// Unpacks a fixture without starting its daemons.
@@ -115,7 +116,7 @@ async fn a_cluster_of_three_opens_also_when_one_must_listen_elsewhere() -> Resul
             Ok(TcpListener::bind(&former).ok())
         })
         .await?;
-        let free = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let free = format!("127.0.0.1:{}", free_port()?);
         site.move_to(2, &free)?;
         site.start_all().await?;
         holds(&site, &facts).await?;
