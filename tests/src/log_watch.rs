@@ -46,7 +46,9 @@ impl LogWatch {
     /// Waits until a line with `message` was logged, and looks every millisecond.
     pub async fn until_logged(&mut self, message: &str) -> Result<()> {
         let end = Instant::now() + PATIENCE;
-        while !self.seen()?.contains(message) {
+        let mut searched = 0;
+        while !self.seen()?[searched..].contains(message) {
+            searched = self.text.len();
             if Instant::now() > end {
                 bail!("waited in vain for {message:?} in {}", self.path.display());
             }

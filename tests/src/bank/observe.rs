@@ -15,7 +15,7 @@ use super::money::Business;
 use super::truth::{Routing, Truth};
 use crate::headwater::Headwater;
 use crate::sharded::Shared;
-use crate::until;
+use crate::until::{until, until_with_backoff};
 
 /// An option of `deployment add` that leaves a cluster only its first scheduled checkpoint. With the daemon's own interval, a
 /// cluster gets one at each quarter of an hour, which waits for a test's open transaction and blocks the test's request.
@@ -78,7 +78,7 @@ pub async fn take_checkpoints(
 /// Requests a checkpoint until that is accepted: another one may be open, or daemons may be down. Returns its id, and when
 /// the successful request began.
 pub async fn ask(headwater: &Headwater) -> Result<(String, Instant)> {
-    until("a checkpoint to be asked for", || async {
+    until_with_backoff("a checkpoint to be asked for", || async {
         let asked = Instant::now();
         let taken = headwater.json(&["snapshot", "take", "shop"]).await;
         let taken = taken.inspect_err(|refused| eprintln!("{refused:#}"));
@@ -172,7 +172,7 @@ pub async fn until_stored(headwater: &Headwater, at: Timestamp) -> Result<()> {
 
 /// Waits until the initial syncs of all members are complete, and each has the first snapshot with which its range begins.
 pub async fn until_complete(headwater: &Headwater, members: usize) -> Result<Vec<Value>> {
-    until("all members to be complete", || async {
+    until_with_backoff("all members to be complete", || async {
         let shown = headwater
             .json(&["deployment", "show", "shop"])
             .await

@@ -6,6 +6,7 @@ use futures::TryStreamExt;
 use headwater_tests::bank::observe::{self, NO_LATER_CHECKPOINTS, position, until_complete, until_stored};
 use headwater_tests::bank::restored::instant;
 use headwater_tests::bank::{Bank, Business, NS, Truth, add};
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::{
     Cluster, Headwater, ReplicaSet, ReplicaSetSpec, Router, Shared, TestEnvironment, Transaction, until,
 };
@@ -73,7 +74,7 @@ async fn config_servers_lead_to_every_shard_also_to_one_that_comes_later_or_leav
         Ok((reply.get_str("state")? == "completed").then_some(()))
     })
     .await?;
-    until("the shard to be reported as gone", || async {
+    until_with_backoff("the shard to be reported as gone", || async {
         let members = sets(&headwater).await?;
         Ok(role_of(&members, "shop/sh2").contains("no longer").then_some(()))
     })

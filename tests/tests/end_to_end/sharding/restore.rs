@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, doc};
 use futures::TryStreamExt;
+use headwater_tests::bank::observe::until_complete;
 use headwater_tests::bank::truth::Routing;
 use headwater_tests::{Cluster, Headwater, ReplicaSet, ReplicaSetSpec, Router, TestEnvironment, Transaction, until};
 use serde_json::Value;
@@ -139,13 +140,7 @@ async fn protected(env: &TestEnvironment, cluster: &Cluster) -> Result<Headwater
     headwater
         .json(&["deployment", "add", "shop", "--uri", &cluster.uri()])
         .await?;
-    until("every member to be complete", || async {
-        let shown = headwater.json(&["deployment", "show", "shop"]).await?;
-        let sets = shown["replica_sets"].as_array().cloned().unwrap_or_default();
-        let complete = sets.iter().filter(|set| set["phase"] == "complete").count();
-        Ok((complete == 3).then_some(()))
-    })
-    .await?;
+    until_complete(&headwater, 3).await?;
     Ok(headwater)
 }
 

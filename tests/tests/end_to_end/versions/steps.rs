@@ -137,7 +137,7 @@ pub async fn equals_source(headwater: &Headwater) -> Result<()> {
 
 /// Waits until `status` shows this text.
 pub async fn until_status_has(headwater: &Headwater, text: &str) -> Result<()> {
-    let found = headwater_tests::until(text, || async {
+    let found = headwater_tests::until::until_with_backoff(text, || async {
         Ok(headwater.run(["status"]).await?.stdout.contains(text).then_some(()))
     });
     let found = found.await;

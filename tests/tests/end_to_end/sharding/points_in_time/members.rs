@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Timestamp, doc};
 use headwater_tests::bank::restored::instant;
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::wire::first_batch;
 use headwater_tests::{Cluster, Headwater, ReplicaSet, Router, TestEnvironment, until};
 
@@ -14,7 +15,7 @@ use super::setup::{
 /// Waits until the timeline offers the present second of the cluster, to its end. Returns the present instant.
 async fn offered(headwater: &Headwater, members: &[&ReplicaSet]) -> Result<Timestamp> {
     let now = members[0].mark("now").await?;
-    until("the timeline to offer the present", || async {
+    until_with_backoff("the timeline to offer the present", || async {
         for member in members {
             member.mark("later").await?;
         }
