@@ -17,9 +17,22 @@ use proxy::{Gates, Proxy};
 const ASKING: &str = "asking the source for documents the scan missed";
 
 /// Begins an initial sync that misses documents, and returns a watch once the scan is running. The end of the scan is held
-/// back.
-async fn begin(headwater: &mut Headwater, source: &ReplicaSet) -> Result<(Proxy, LogWatch)> {
-    begin_with(headwater, source, Gates::default()).await
+/// back. The agent may fix the position of that end before any later write, so one of the `holes` changes before the scan.
+async fn begin(
+    headwater: &mut Headwater,
+    source: &ReplicaSet,
+    holes: &Collection<Document>,
+) -> Result<(Proxy, LogWatch)> {
+    let gates = Gates {
+        holds_scan: true,
+        ..Gates::default()
+    };
+    let (proxy, watch) = begin_with(headwater, source, gates).await?;
+
+    holes.update_one(doc! { "_id": 0 }, doc! { "$set": { "n": 1 } }).await?;
+    source.mark("a majority has the change").await?;
+    proxy.open(|gates| gates.holds_scan = false);
+    Ok((proxy, watch))
 }
 
 async fn begin_with(headwater: &mut Headwater, source: &ReplicaSet, gates: Gates) -> Result<(Proxy, LogWatch)> {
@@ -128,7 +141,7 @@ async fn documents_that_the_scan_missed_are_fetched_whatever_became_of_them() ->
         plant(collection).await?;
     }
     let mut headwater = env.headwater()?;
-    let (proxy, mut watch) = begin(&mut headwater, &source).await?;
+    let (proxy, mut watch) = begin(&mut headwater, &source, &collections[0]).await?;
     for collection in &collections {
         fates(source.client(), collection).await?;
     }
@@ -168,7 +181,7 @@ async fn many_large_missing_documents_are_fetched_and_fetched_again_after_kills(
         large.insert_one(doc! { "_id": n, "hole": true, "text": text }).await?;
     }
     let mut headwater = env.headwater()?;
-    let (proxy, mut watch) = begin(&mut headwater, &source).await?;
+    let (proxy, mut watch) = begin(&mut headwater, &source, &large).await?;
     large
         .update_many(doc! { "hole": true }, doc! { "$set": { "seen": true } })
         .await?;
