@@ -14,7 +14,7 @@ use mongodb::Client;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
-use crate::setup::case::{Case, count, fill, names, run, says};
+use crate::setup::case::{Case, count, fill, names, note, run, says};
 
 async fn line(headwater: &Headwater, line: &str) -> Result<Ended> {
     headwater.run(line.split(' ')).await
@@ -23,7 +23,7 @@ async fn line(headwater: &Headwater, line: &str) -> Result<Ended> {
 /// Waits until a query finds the collection. An idle source writes only every ten seconds, so this one is kept busy.
 async fn until_copied(headwater: &Headwater, source: &Client, name: &str) -> Result<()> {
     until("the copy", || async {
-        run(source, "admin", doc! { "appendOplogNote": 1, "data": {} }).await?;
+        note(source).await?;
         Ok((line(headwater, &format!("query default {name} --count")).await?.code == 0).then_some(()))
     })
     .await

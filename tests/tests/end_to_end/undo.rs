@@ -15,6 +15,7 @@ use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, TestEnvironment, until
 use mongodb::{Client, Collection};
 use serde_json::{Value, json};
 
+use crate::setup::case::note;
 use crate::setup::orders::{Shop, ask, pick, refused, text};
 
 /// A source, which may be a cluster, and its backup.
@@ -76,14 +77,7 @@ impl<'a> Site<'a> {
 
     /// A position after all writes so far, and before all further ones.
     async fn now(&self) -> Result<Ts> {
-        let note = doc! { "appendOplogNote": 1, "data": { "undo": 1 } };
-        Ok(self
-            .client
-            .database("admin")
-            .run_command(note)
-            .await?
-            .get_timestamp("operationTime")?
-            .into())
+        Ok(note(&self.client).await?.into())
     }
 
     /// Runs commands, and returns the options that select their changes.

@@ -161,6 +161,18 @@ pub async fn run(client: &Client, db: &str, command: Document) -> Result<Documen
     Ok(reply)
 }
 
+/// Writes a no-op entry, and returns its position. The server fails at once if it cannot get its global lock.
+pub async fn note(client: &Client) -> Result<bson::Timestamp> {
+    let reply = until("the lock for a no-op entry", || async {
+        match run(client, "admin", doc! { "appendOplogNote": 1, "data": { "test": 1 } }).await {
+            Err(error) if format!("{error:#}").contains("LockFailed") => Ok(None),
+            reply => reply.map(Some),
+        }
+    })
+    .await?;
+    Ok(reply.get_timestamp("operationTime")?)
+}
+
 /// Inserts documents with these `_id`s into a collection of `shop`, with majority write concern.
 pub async fn fill(client: &Client, collection: &str, ids: std::ops::Range<i32>) -> Result<()> {
     let documents: Vec<_> = ids.map(|id| doc! { "_id": id, "n": id }).collect();
