@@ -385,8 +385,11 @@ async fn a_collection_that_is_overwritten_is_lost_only_if_its_successor_is_small
             .await?;
         case.stored().await?;
         until_copied(headwater, client, "shop.orders").await?;
-        let holds = headwater.json(&["hold", "list", "default"]).await?;
-        ensure!(holds.to_string().contains("disappeared") == is_lost, "{kept}: {holds}");
+
+        // The head publishes the copy in one step, and reports the loss in the next.
+        let fits = |holds: &serde_json::Value| (holds.to_string().contains("disappeared") == is_lost).then_some(());
+        let what = format!("the holds that fit {kept} documents");
+        headwater.until(&what, &["hold", "list", "default"], fits).await?;
     }
     Ok(())
 }

@@ -266,7 +266,8 @@ async fn a_directory_fits_the_settings_of_its_server_and_is_complete_with_a_priv
     let mut member = Started::new(&case.headwater, release, text(&done, "/start/0/command")?)?;
     let client = member.client().await?;
     until("a primary", || async {
-        Ok(count(&client, "shop", "orders").await.ok())
+        let hello = run(&client, "admin", doc! { "hello": 1 }).await.unwrap_or_default();
+        Ok(hello.get_bool("isWritablePrimary").unwrap_or(false).then_some(()))
     })
     .await?;
     require_same(case.source.client(), &client).await?;

@@ -208,6 +208,7 @@ async fn listings_are_saved_and_what_they_lack_is_found_all_the_same() -> Result
     let (at, wanted) = (change(&headwater, &source).await?, held(&source).await?);
     change(&headwater, &source).await?;
     ask(&headwater, "snapshot take default --wait").await?;
+    shop::until_catalogued(&headwater, &store).await?;
     let objects = &opened(&store).await?;
     let stored = objects.list("rs/").await?;
     let image = stored.iter().find_map(|object| object.key.split_once("/images/"));

@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use crate::setup::case::{Case, count, fill, json, says};
+use crate::setup::shop::until_catalogued;
 
 async fn restart_with(case: &mut Case, library: Option<PathBuf>) -> Result<()> {
     let member = case.source.member_mut(0);
@@ -96,6 +97,7 @@ async fn a_time_finds_its_writes_after_the_clock_was_two_hours_ahead() -> Result
     case.headwater.until("the alert", &["alerts", "list"], is_open).await?;
 
     let store = format!("file:{}", case.headwater.node_folder().join("store").display());
+    until_catalogued(&case.headwater, &store).await?;
     let from_store = plan(&case, &after_the_payments, &["--store", &store]).await?;
     ensure!(from_store["namespaces"][0]["documents"] == 220, "{from_store}");
 

@@ -59,7 +59,7 @@ async fn a_definition_that_the_target_changes_is_reported() -> Result<()> {
     case.protect().await?;
     let target = case.target().await?;
     // The restore waits before its verification, while another client changes the indexes.
-    let data = doc! { "failCommands": ["listIndexes"], "appName": "headwater restore", "blockConnection": true, "blockTimeMS": 5000 };
+    let data = doc! { "failCommands": ["listIndexes"], "appName": "headwater restore", "blockConnection": true, "blockTimeMS": 15_000 };
     run(
         target.client(),
         "admin",

@@ -74,7 +74,7 @@ async fn the_drill_fails_for_a_store_without_its_packs_and_changes_nothing() -> 
     let store = format!("file:{}", headwater.node_folder().join("store").display());
     let drill = ["cluster", "recover", "--dry-run", "--store", &store, "--output", "json"];
     until("the catalog to have the first snapshot", || async {
-        let report: Value = serde_json::from_str(&headwater.run(drill).await?.stdout)?;
+        let report: Value = serde_json::from_str(&headwater.run(drill).await?.stdout).unwrap_or_default();
         Ok(report["replica_sets"][0]["snapshots"][0].as_object().map(drop))
     })
     .await?;

@@ -93,6 +93,7 @@ async fn is_named_and_passes(denied: &'static str) -> Result<()> {
     let mut headwater = env.headwater()?.with_store(&store);
     protect(&mut headwater, &source, &[]).await?;
 
+    shop::until_catalogued(&headwater, &store).await?;
     is_denied.store(true, Ordering::SeqCst);
     source.mark("denied").await?;
     headwater.json(&["snapshot", "take", "default"]).await?;
