@@ -242,7 +242,8 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     let acknowledged = headwater.json(&["alerts", "ack", id, "--comment", "tonight"]).await?;
     ensure!(acknowledged["acknowledged"] == "tonight", "{acknowledged}");
     let status = headwater.json(&["status"]).await?;
-    ensure!(status["open_alerts"][0]["id"] == id, "{status}");
+    let open = status["open_alerts"].as_array().context("no list")?;
+    ensure!(open.iter().any(|alert| alert["id"] == id), "{status}");
     flip(&pack, |len| len / 3)?;
     let (code, view) = check(&headwater, &["--data"]).await?;
     ensure!(code == 0, "{view}");

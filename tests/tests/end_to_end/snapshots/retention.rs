@@ -110,7 +110,8 @@ async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Resu
     let groomed = headwater.json(&["groom", "run", "default"]).await?;
     let after = packs_on_disk(&headwater.node_folder())?;
     let counted = headwater.json(&["groom", "run", "default", "--dry-run"]).await?;
-    let living = figure(&counted, "living_bytes")?;
+    // A new recovery image may have released blocks that the groom still had to keep.
+    let living = figure(&counted, "living_bytes")?.max(figure(&groomed, "living_bytes")?);
     eprintln!("{before} bytes before, {after} after, {living} in use");
     ensure!(after < before, "nothing came back: {groomed}");
     ensure!(
