@@ -1,9 +1,10 @@
 //! A second copy outlasts the first store with all its daemons, and heals it while both exist.
 
 use anyhow::{Context, Result, ensure};
+use headwater_testkit::until_with_backoff;
 use headwater_tests::damage::{PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::s3::elements;
-use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment, until};
+use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment};
 use serde_json::Value;
 
 use crate::protection::versioned_buckets::with_policy;
@@ -209,7 +210,7 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
         env.path().join("master.keys"),
         second.run(["key", "new", "rotated"]).await?.stdout,
     )?;
-    until("the copy to need the new key", || async {
+    until_with_backoff("the copy to need the new key", || async {
         Ok(ends(&second, "key list", 0, "rotated").await.ok())
     })
     .await?;
@@ -227,7 +228,7 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     second.daemon()?.kill()?;
     std::fs::remove_dir_all(&vault)?;
     second.start_daemon().await?;
-    until("the alert", || async {
+    until_with_backoff("the alert", || async {
         Ok(ends(&second, "status --check", 11, "the copy is empty").await.ok())
     })
     .await?;
@@ -237,7 +238,7 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     second.daemon()?.kill()?;
     let mut second = second.with_env("HEADWATER_STORE_COPIES", "[]");
     second.start_daemon().await?;
-    until("the daemon to answer", || async {
+    until_with_backoff("the daemon to answer", || async {
         Ok(ask(&second, "alerts list").await.ok())
     })
     .await?;

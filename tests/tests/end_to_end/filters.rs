@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bson::{DateTime, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
+use headwater_testkit::until_with_backoff;
 use headwater_tests::opened::Opened;
 use headwater_tests::sharded::Cluster;
 use headwater_tests::verification::until_complete;
-use headwater_tests::{Ended, Headwater, LogWatch, TestEnvironment, until};
+use headwater_tests::{Ended, Headwater, LogWatch, TestEnvironment};
 use mongodb::Client;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -22,7 +23,7 @@ async fn line(headwater: &Headwater, line: &str) -> Result<Ended> {
 
 /// Waits until a query finds the collection. An idle source writes only every ten seconds, so this one is kept busy.
 async fn until_copied(headwater: &Headwater, source: &Client, name: &str) -> Result<()> {
-    until("the copy", || async {
+    until_with_backoff("the copy", || async {
         note(source).await?;
         Ok((line(headwater, &format!("query default {name} --count")).await?.code == 0).then_some(()))
     })
@@ -169,7 +170,7 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
         ensure!(shown.stdout.contains("shop.vists matches no collection"), "{shown:?}");
     }
     says(&ask("deployment update default --ns-include shpo.*").await?, 0, &[])?;
-    until("the new filter", || async {
+    until_with_backoff("the new filter", || async {
         case.stored().await?;
         Ok((ask("query shop.orders").await?.code != 0).then_some(()))
     })

@@ -1,7 +1,8 @@
 //! A sharded cluster answers as one.
 
+use headwater_testkit::until_with_backoff;
 use headwater_tests::opened::Opened;
-use headwater_tests::{Cluster, Router, Transaction, until};
+use headwater_tests::{Cluster, Router, Transaction};
 use serde_json::json;
 
 use super::*;
@@ -15,7 +16,7 @@ async fn mark(headwater: &Headwater, router: &mut Router) -> Result<(String, Val
     accounts.sort_by_key(|account| account.get_i64("_id").ok());
     let at = format!("{},{}", at.time, at.increment);
     let query = format!("query {ACCOUNTS} --at {at}");
-    until("the instant in every backup", || async {
+    until_with_backoff("the instant in every backup", || async {
         Ok(ask(headwater, &query).await.ok())
     })
     .await?;
@@ -44,7 +45,7 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&cluster.uri(), "bank").await?;
     let headwater = &headwater;
-    until("a snapshot of the cluster", || async {
+    until_with_backoff("a snapshot of the cluster", || async {
         Ok(ask(headwater, "snapshot take bank --wait").await.ok())
     })
     .await?;

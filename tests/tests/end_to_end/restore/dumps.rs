@@ -141,7 +141,7 @@ async fn a_hangup_leaves_no_partial_dump_and_is_ignored_under_nohup() -> Result<
         // `until` would look too seldom for a dump that takes a moment.
         while !partial.exists() {
             ensure!(restore.try_wait()?.is_none(), "the dump ended before the signal");
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
         case.headwater.daemon()?.freeze()?;
         let id = restore.id().context("it has ended")?;

@@ -6,11 +6,12 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use bson::{Bson, Document, doc};
 use futures::TryStreamExt;
+use headwater_testkit::until_with_backoff;
 use headwater_tests::contents::{self, Contents};
 use headwater_tests::definitions::{Kinds, define};
 use headwater_tests::opened::output_of;
 use headwater_tests::ports::free_port;
-use headwater_tests::{Cluster, Headwater, Mongod, Scope, TestEnvironment, until};
+use headwater_tests::{Cluster, Headwater, Mongod, Scope, TestEnvironment};
 use mongodb::Client;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -100,7 +101,7 @@ impl Backup<'_> {
         headwater.start_agent().await?;
         headwater.json(&["deployment", "add", "default", "--uri", uri]).await?;
         let take = ["snapshot", "take", "default", "--wait"];
-        let snapshot = until("a snapshot", || async { Ok(headwater.json(&take).await.ok()) }).await?;
+        let snapshot = until_with_backoff("a snapshot", || async { Ok(headwater.json(&take).await.ok()) }).await?;
         let (at, seen) = (
             format!("snapshot:{}", text(&snapshot, "/id")?),
             Seen::at(&Client::with_uri_str(uri).await?).await?,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
+use headwater_testkit::until_with_backoff;
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
-use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
+use headwater_tests::{Headwater, S3, TestEnvironment, s3};
 use serde_json::Value;
 
 use crate::copies::copying;
@@ -41,7 +42,7 @@ async fn a_store_and_a_copy_that_begin_to_ignore_conditions_are_found_out() -> R
         .with_store(&s3::uri(front.port(), "first"))
         .with_env("HEADWATER_CHECKS_STORE_INTERVAL", "1s");
     headwater.start_daemon().await?;
-    until("the claim of the copy", || async {
+    until_with_backoff("the claim of the copy", || async {
         Ok(ends(&headwater, "doctor", 0, "copy vault in").await.ok())
     })
     .await?;

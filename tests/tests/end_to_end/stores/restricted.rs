@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
 use anyhow::{Context, Result, ensure};
 use bson::doc;
+use headwater_testkit::until_with_backoff;
 use headwater_tests::azure::{self, Azure};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
@@ -27,7 +28,7 @@ fn google_uri(env: &TestEnvironment, front: &HttpFront, prefix: &str) -> Result<
 }
 
 async fn until_shown(headwater: &Headwater, text: &str) -> Result<()> {
-    until(text, || async { Ok(ends(headwater, "status", 0, text).await.ok()) }).await
+    until_with_backoff(text, || async { Ok(ends(headwater, "status", 0, text).await.ok()) }).await
 }
 
 /// A backup with a copy, a restart, and a recovery from that copy.
