@@ -114,7 +114,7 @@ pub const KEY_MAX_BYTES: usize = 512;
 /// The longest part of a key in bytes; file systems take 255, and a temporary file needs a few more than its target.
 pub const KEY_PART_MAX_BYTES: usize = 128;
 
-fn is_part(part: &str) -> bool {
+fn is_valid_key_part(part: &str) -> bool {
     (1..=KEY_PART_MAX_BYTES).contains(&part.len())
         && !part.starts_with('.')
         && part
@@ -124,7 +124,7 @@ fn is_part(part: &str) -> bool {
 
 /// Rejects a key that some backend could not store, or that could escape from the store's directory.
 pub fn check_key(key: &str) -> Result<(), StoreError> {
-    if key.len() <= KEY_MAX_BYTES && key.split('/').all(is_part) {
+    if key.len() <= KEY_MAX_BYTES && key.split('/').all(is_valid_key_part) {
         Ok(())
     } else {
         Err(StoreError::refused(
@@ -170,8 +170,8 @@ pub struct ObjectMeta {
     pub size: u64,
 }
 
-/// The objects of a listing that the caller needs. A versioned bucket keeps a marker for each deleted object, and a listing takes
-/// the longer, the more of them it passes. A busy replica set leaves 172 800 a day, one for each oplog slice.
+/// The objects of a listing that the caller needs. A versioned bucket keeps a *delete marker* for each deleted object, and each
+/// one that a listing passes slows it down. A busy replica set leaves 172 800 a day, one for each oplog slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part<'a> {
     /// All.
@@ -182,8 +182,8 @@ pub enum Part<'a> {
     /// Enough to find every replica set and incarnation. The store may leave out the slices of an oplog that has other
     /// objects, and a directory that has a [saved listing](crate::saved_listing).
     Outline,
-    /// All, but the store may begin each oplog at a slice before which all were merged and deleted. That misses the rare one that
-    /// a paused writer stores under a freed name.
+    /// All, but the store may skip the old keys of each oplog, whose slices were merged into segments and deleted. A writer that
+    /// was paused during the merge can store a slice under such a key again. That slice does not count, and may be missed.
     Live,
 }
 
@@ -203,7 +203,7 @@ impl Part<'_> {
 /// Which space a write may take. Only a directory knows how much is left, and keeps a reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
-    /// That for backups.
+    /// The free space without the reserve.
     Ordinary,
     /// The reserve too, because the write allows deleting more than it adds.
     Reserve,
@@ -290,7 +290,7 @@ pub(crate) async fn list_recent(
         step = match listed.len().cmp(&expected) {
             Ordering::Less => step.saturating_mul(16),
             Ordering::Equal => return Ok(listed),
-            Ordering::Greater => number,
+            Ordering::Greater => break,
         };
     }
     objects.list(directory).await

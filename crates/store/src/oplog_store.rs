@@ -61,6 +61,7 @@ pub struct OplogStore {
     replica_set: ReplicaSetId,
     incarnation: Incarnation,
     directory: String,
+    /// What this process knows of the chain; `None` until a manifest was read, and after the oplog was removed.
     index: Mutex<Option<Index>>,
     /// The chain is known to be durable up to here; see [`Objects::make_durable`].
     durable: Mutex<Optime>,

@@ -9,6 +9,13 @@
 //!
 //! A full pack is written by a task of its own, so that compression continues meanwhile.
 //!
+//! A store that is opened with an epoch is the *writer*, and one without is a *reader*. The index in memory can be incomplete:
+//!
+//! - A reader does not notice what the writer has added since, or what a groom has moved to other packs.
+//! - In a bucket, the packs may be known from a [saved listing](crate::saved_listing), which can lack some.
+//!
+//! So a block that is not found counts as missing only after `PackStore::read` has ruled out both.
+//!
 //! Blocks go straight to the backing store and not through a local directory first: with a store that is a directory,
 //! both would be on one disk, and every byte would be written twice.
 
@@ -76,6 +83,7 @@ impl Default for PackSettings {
     }
 }
 
+/// What a [`PackStore`] shares with the tasks that write its packs and read ahead.
 struct Inner {
     objects: Arc<dyn Objects>,
     naming: BlockNaming,
@@ -91,6 +99,10 @@ struct Inner {
 }
 
 impl Inner {
+    fn is_writer(&self) -> bool {
+        self.epoch.is_some()
+    }
+
     async fn check_fence(&self) -> Result<(), StoreError> {
         match &self.fence {
             Some(fence) => fence.check().await.map(drop),
@@ -161,12 +173,7 @@ impl PackStore {
     }
 
     /// Like [`PackStore::open_to_read`], but no index is read before a block is, or before [`PackStore::load_new_packs`].
-    pub fn read_on_demand(
-        objects: Arc<dyn Objects>,
-        host: &Host,
-        prefix: &str,
-        settings: PackSettings,
-    ) -> Arc<PackStore> {
+    pub fn open_lazily(objects: Arc<dyn Objects>, host: &Host, prefix: &str, settings: PackSettings) -> Arc<PackStore> {
         Self::without_indexes(objects, host, prefix, None, None, &BTreeSet::new(), settings)
     }
 
@@ -216,7 +223,7 @@ impl PackStore {
 
     /// Reads the indexes of the packs that a reader does not know yet. A writer's index is always up to date.
     pub async fn load_new_packs(&self) -> Result<(), StoreError> {
-        if self.inner.epoch.is_some() {
+        if self.inner.is_writer() {
             return Ok(());
         }
         let _one_at_a_time = self.loading.lock().await;
@@ -258,17 +265,18 @@ impl PackStore {
         Ok(())
     }
 
-    /// Reads a block. If it is not found, this looks for packs that the index lacks, such as one that a user has undeleted.
+    /// Reads a block. If it is not found, this completes the index, the cheapest way first, and tries again.
     async fn read(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        let is_reader = !self.inner.is_writer();
         // Ask before reading: a concurrent read may load the missing packs meanwhile, and this one must still try again.
-        let mut may_lack_packs = self.may_lack_packs();
+        let may_lack_packs = self.may_lack_packs() || is_reader;
+
         let mut read = verify::read(&self.inner, id).await;
-        let is_read_only = self.inner.epoch.is_none();
-        if is_read_only && matches!(read, Err(StoreError::NotFound(_))) {
-            read = self.read_moved(id).await;
-            may_lack_packs = true;
+        if is_reader && matches!(read, Err(StoreError::NotFound(_))) {
+            read = self.refresh_and_read(id).await;
         }
 
+        // A saved listing lacks, for example, a deleted pack that a user has brought back from the versions of the bucket.
         if may_lack_packs && matches!(read, Err(StoreError::NotFound(_))) {
             self.load_all_packs().await?;
             read = verify::read(&self.inner, id).await;
@@ -277,7 +285,7 @@ impl PackStore {
     }
 
     /// Reads a block that is not where a reader's index says: another process wrote it, or a groom moved it.
-    async fn read_moved(&self, id: BlockId) -> Result<Bytes, StoreError> {
+    async fn refresh_and_read(&self, id: BlockId) -> Result<Bytes, StoreError> {
         self.load_new_packs().await?;
         match verify::read(&self.inner, id).await {
             // Its pack is gone. An older pack may have another copy, which the index has forgotten.
@@ -351,20 +359,26 @@ impl PackStore {
     ///
     /// Every later owner will know these blocks: it lists the packs after it has raised the fence, and the fence is checked
     /// after they are durable.
-    pub async fn put_packed(&self, mut blocks: Vec<(BlockId, Bytes)>) -> Result<(), StoreError> {
+    pub async fn put_packed(&self, blocks: Vec<(BlockId, Bytes)>) -> Result<(), StoreError> {
         self.require_writer()?;
         let mut seen = BTreeSet::new();
-        blocks.retain(|(id, _)| {
+        let mut new_blocks = Vec::new();
+        for (id, stored) in blocks {
             let mut state = self.inner.state();
-            state.forget_lost_block(id);
+            state.forget_lost_block(&id);
+            if !seen.insert(id) {
+                continue;
+            }
             // A block that is only pending is not durable. `contains` also marks it as alive for a running groom.
-            let mut is_durable = || state.contains(id) && state.table.number(id).is_some();
-            seen.insert(*id) && !is_durable()
-        });
+            let is_durable = state.contains(&id) && state.table.number(&id).is_some();
+            if !is_durable {
+                new_blocks.push((id, stored));
+            }
+        }
 
-        if !blocks.is_empty() {
+        if !new_blocks.is_empty() {
             let _writing = self.untracked_writes.read().await;
-            write::write_alone(&self.inner, blocks).await?;
+            write::write_alone(&self.inner, new_blocks).await?;
         }
         self.inner.check_fence().await
     }
@@ -399,7 +413,7 @@ impl PackStore {
     }
 
     /// Writes only the packs of grooms. A full store may have room for these, and none for those of the head.
-    async fn flush_moved(&self) -> Result<(), StoreError> {
+    async fn flush_groom_packs(&self) -> Result<(), StoreError> {
         let _no_other_flush = self.in_flight.lock().await;
         let mut closed = self.inner.state().closed_numbers();
         closed.retain(|number| self.inner.state().is_groom_pack(*number));

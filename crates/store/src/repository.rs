@@ -63,9 +63,9 @@ impl Repository {
     }
 
     /// Opens the repository for reading only, regardless of the epoch that is writing. This makes no request; see
-    /// [`PackStore::read_on_demand`].
+    /// [`PackStore::open_lazily`].
     pub fn open_to_read(objects: Arc<dyn Objects>, host: &Host, replica_set: &ReplicaSetId) -> Repository {
-        let blocks = PackStore::read_on_demand(objects.clone(), host, &prefix(replica_set), PackSettings::default());
+        let blocks = PackStore::open_lazily(objects.clone(), host, &prefix(replica_set), PackSettings::default());
         Self::with(objects, replica_set, blocks, None)
     }
 

@@ -12,6 +12,9 @@
 //! move was: the old one names these new stores from step 3 on, and step 6 ends with the last claim. In between no daemon can
 //! start with either, so every step can be repeated.
 //!
+//! [`Move::inspect`] finds out from the claims whether the move may begin or continue. [`Move::copy_beside`] does steps 1 and 2,
+//! and [`Move::finish`] the others.
+//!
 //! A *part* is the oplog slices or the sync slices, each of which can have a store of its own. `crate::ownership` explains
 //! claims.
 
@@ -59,6 +62,7 @@ pub struct Move {
     is_resumed: bool,
 }
 
+/// The old or the new stores. One store can be among both, if it keeps some of its objects.
 struct MoveEndpoint {
     uris: StoreUris,
     opened: OpenedStores,
@@ -156,7 +160,7 @@ impl Move {
     }
 
     /// The parts that move, each with its old and its new store.
-    fn parts(&self) -> impl Iterator<Item = (&'static str, &StoreUri, &StoreUri)> {
+    fn moving_parts(&self) -> impl Iterator<Item = (&'static str, &StoreUri, &StoreUri)> {
         self.all_parts().filter(|(_, from, to)| from != to)
     }
 
@@ -211,7 +215,8 @@ impl Move {
     /// return to a store that it left.
     async fn require_empty(&self) -> Outcome {
         let begun = ownership::moving_from(&self.cluster);
-        for (part, from, to) in self.parts().filter(|(_, _, to)| self.from.has(to)) {
+        // An old store that receives a part must not have slices of it, unless they are known to be outdated.
+        for (part, from, to) in self.moving_parts().filter(|(_, _, to)| self.from.has(to)) {
             if self.has_left(part, from, to).await? {
                 continue;
             }
@@ -222,6 +227,7 @@ impl Move {
             }
         }
 
+        // All other new stores must be unused, or claimed by this move.
         for (uri, objects) in &self.to.opened.stores {
             if self.from.has(uri) {
                 continue;
@@ -287,7 +293,7 @@ impl Move {
 
         // A part may return to a store that it once left, and its outdated objects there are deleted. The record that the part is
         // elsewhere is written first, so that after a crash `require_empty` accepts the objects that this move has copied.
-        for (part, from, to) in self.parts().filter(|(_, _, to)| self.from.has(to)) {
+        for (part, from, to) in self.moving_parts().filter(|(_, _, to)| self.from.has(to)) {
             if self.has_left(part, from, to).await? {
                 continue;
             }
@@ -318,7 +324,7 @@ impl Move {
         errln!("the daemons stop now; agents wait for them");
         let bytes = self.copy_until_quiet().await?;
 
-        for (part, from, to) in self.parts() {
+        for (part, from, to) in self.moving_parts() {
             ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await?;
             ownership::reclaim_part(self.to.opened.at(to).as_ref(), part).await?;
         }
@@ -327,6 +333,7 @@ impl Move {
         Ok(bytes)
     }
 
+    /// Step 4. Returns the bytes that it has copied.
     async fn copy_until_quiet(&self) -> Outcome<u64> {
         let begin = Instant::now();
         let mut changed = Instant::now();

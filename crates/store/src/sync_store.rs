@@ -73,17 +73,23 @@ pub struct Arrived {
     pub done: bool,
 }
 
+/// The content of the object `begin`.
 #[derive(Clone)]
 struct Begun {
     header: SyncBeginHeader,
     collections: Vec<CollectionMeta>,
+    /// The checksum of its frame, by which a repeated request is recognised.
     checksum: [u8; 32],
 }
 
+/// What is stored of one part of a collection.
 #[derive(Clone, Debug)]
 struct Part {
+    /// Identifies the division of the collection into parts under which the slices were made.
     plan: String,
+    /// The stored size of each slice. Its length is the number of the next slice.
     sizes: Vec<u64>,
+    /// Where the scan continues after the last slice.
     resume: bson::Document,
     done: bool,
 }
@@ -98,19 +104,21 @@ struct State {
 
 impl State {
     /// Takes over what was read from the store, but keeps slices that were accepted while it was read.
-    fn learn(&mut self, seen: State) {
+    fn learn(&mut self, loaded: State) {
+        // A removal is final, whether this process knows of it or the store shows it.
         if self.removed {
             return;
         }
-        let before = std::mem::replace(self, seen);
-        if self.removed {
+        if loaded.removed {
+            *self = loaded;
             return;
         }
 
-        for (part_id, stored) in before.parts {
-            let known = self.parts.get(&part_id).map_or(0, |part| part.sizes.len());
-            if stored.sizes.len() > known {
-                self.parts.insert(part_id, stored);
+        let before = std::mem::replace(self, loaded);
+        for (part_id, in_memory) in before.parts {
+            let loaded_slices = self.parts.get(&part_id).map_or(0, |part| part.sizes.len());
+            if in_memory.sizes.len() > loaded_slices {
+                self.parts.insert(part_id, in_memory);
             }
         }
         self.begun = self.begun.take().or(before.begun);
@@ -125,6 +133,7 @@ impl State {
         }
 
         for ((collection, part), stored) in &self.parts {
+            // No slice of the small collections is marked as the last, so their part is never `done`.
             if stored.done || *collection == SMALL_COLLECTIONS {
                 continue;
             }

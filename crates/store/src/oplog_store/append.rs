@@ -1,4 +1,11 @@
-//! Appending a slice.
+//! Appending a slice, while other processes may append, merge and trim too.
+//!
+//! The slice is compared with the chain that this process knows, which may be outdated:
+//!
+//! - If it follows the tip, it is written with `put_new`. If that name was taken, or a merge may have freed it, the index is
+//!   brought up to date, and the slice is compared again.
+//! - If the same slice is in the chain already, it is acknowledged again.
+//! - Otherwise the index is refreshed once. If the slice still does not fit, the sender gets the tip at which to continue.
 
 use headwater_model::Optime;
 use headwater_protocol::agent::TailOrder;
@@ -101,6 +108,7 @@ impl OplogStore {
         Ok(None)
     }
 
+    /// Returns the header, if the slice belongs to this oplog and its positions ascend.
     fn check(&self, frame: &Frame) -> Result<OplogSliceHeader, SliceError> {
         let invalid = |detail: String| SliceError::Invalid { detail };
         let header: OplogSliceHeader = frame.header().map_err(|error| invalid(error.to_string()))?;

@@ -2,6 +2,10 @@
 //!
 //! A slice has the same bytes in every store, but each store merges other slices into a segment. So a damaged segment is built
 //! again, from its own intact slices and those of the others.
+//!
+//! There are two separate steps. A reader that meets damage takes a *detour*: it reads from another store up to the end of the
+//! damaged object, and writes nothing. Later the owner calls [`OplogStore::heal`], which reads the same way and stores the
+//! result.
 
 use std::sync::Arc;
 
@@ -128,6 +132,8 @@ impl OplogStore {
         Ok(needed_others)
     }
 
+    /// Builds a segment again, and returns its key if it was stored. A damaged segment is overwritten. A *lost* one only stands
+    /// in for slices that were damaged before their merge, so replacing it takes a new manifest.
     async fn heal_segment(
         self: &Arc<Self>,
         segment: &SegmentRef,
@@ -137,6 +143,7 @@ impl OplogStore {
             after: segment.previous,
             slice: String::new(),
         };
+        // The new segment gets a key index only if the old one has one.
         let mut builder = SegmentBuilder::new(start, segment.keys.map(|_| keys_of));
         // The index of the segment may be what is damaged.
         *self.segment.lock() = None;

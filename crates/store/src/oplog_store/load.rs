@@ -1,5 +1,11 @@
 //! Finding out what an oplog contains: a listing, the manifest, the last slice, and its link to the one before.
 //! Only a damaged manifest keeps an oplog from opening; a damaged slice costs its own entries.
+//!
+//! [`OplogStore::refresh`] lists the slices from the *floor*, where the segments end, and builds the index from them and the
+//! newest manifest. These requests see no consistent state, since other processes append and merge meanwhile:
+//!
+//! - A concurrent append can leave a hole in a listing, so a listing with several new slices is repeated.
+//! - A concurrent merge looks like damage, so damage counts only if two attempts in a row find it under the same manifest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,9 +31,9 @@ const FLOOR_KNOWN_FOR: Duration = Duration::from_mins(10);
 /// The objects of an oplog by kind.
 #[derive(Default)]
 pub struct Listing {
-    /// Predecessor → size.
+    /// The size of each slice, by the position before it.
     pub slices: BTreeMap<Optime, u64>,
-    /// Their numbers.
+    /// The numbers of the manifests.
     pub manifests: Vec<u64>,
     /// The number of the manifest that each was made for, and its key.
     pub segments: Vec<(u64, String)>,
@@ -75,7 +81,9 @@ impl Opened {
 /// What one attempt to load the index has found wrong.
 #[derive(PartialEq)]
 enum Damage {
+    /// The index was built, but these slices are damaged or missing.
     BrokenSlices(Vec<Walked>),
+    /// No index could be built, with this error.
     Unreadable(String),
 }
 
@@ -168,8 +176,8 @@ impl OplogStore {
 
     /// The objects of the oplog, including those that no longer count.
     ///
-    /// A clean removes manifests last and in their order, so the slices before the floor of the oldest one are gone, and a
-    /// bucket is listed from there. That misses the rare slice that a paused writer stores under a freed name.
+    /// `clean` removes manifests last and in their order, so the slices before the floor of the oldest one are gone, and a
+    /// bucket is listed from there. That misses the rare slice that a paused writer stores again after it was merged and deleted.
     pub(super) async fn listing_with_leftovers(&self) -> Result<Listing, StoreError> {
         if !self.objects.bills_requests(&self.directory) {
             return self.listing(Optime::ZERO).await;

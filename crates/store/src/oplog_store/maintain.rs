@@ -1,6 +1,13 @@
 //! Merging small slices into segments, and trimming entries that are no longer needed: from the start, or between those
 //! that a hold keeps and the point-in-time window.
 //!
+//! ```text
+//! at first:        [segment A][segment B][1][2][3][4]
+//! `merge_small`:   [segment A][segment B][segment C][4]     slices 1 to 3 became one object
+//! `trim_between`:  [segment A]    gap    [segment C][4]     C has `follows_gap`
+//! `trim`:                                [segment C][4]     the start has moved
+//! ```
+//!
 //! Write order: segment durable → manifest that refers to it → slices removed. A crash after the first step leaves a
 //! segment without a reference, after the second some slices that no longer count: readers ignore both, and the next
 //! clean removes them. Reversed, entries would be missing. A manifest is made from the previous one and written with
@@ -67,9 +74,13 @@ pub struct Merged {
 
 /// Consecutive slices that become a segment.
 pub(super) struct SegmentBuilder {
+    /// The position before the first slice.
     previous: Optime,
+    /// The end of the last slice, which the next one must follow.
     end: ChainPosition,
+    /// The stored bytes of each slice, with the position before it.
     frames: Vec<(Optime, Bytes)>,
+    /// The key index so far; `None` if the segment gets none.
     keys: Option<(KeysOf, key_index::Builder)>,
     /// The length of all frames.
     pub bytes: u64,
@@ -92,7 +103,8 @@ impl SegmentBuilder {
             keys.add(&KeyHash::of_slice(entries, *keys_of));
         }
         self.bytes += frame.len() as u64;
-        self.frames.push((std::mem::replace(&mut self.end, end).after, frame));
+        let previous = std::mem::replace(&mut self.end, end).after;
+        self.frames.push((previous, frame));
     }
 
     /// Adds the next slice, as a reader has returned it.
@@ -157,6 +169,7 @@ impl OplogStore {
         }
 
         self.refresh().await?;
+        // The oldest slices, up to and including the one that fills the segment.
         let (manifest, run, fills_segment) = self.read_index(|index| {
             let mergeable = index.slices.len().saturating_sub(settings.keep_slices);
             let mut bytes = 0;
@@ -178,6 +191,7 @@ impl OplogStore {
 
         let floor = manifest.floor().after;
         let mut built = self.build_segment(&manifest, run, settings.keys_of).await?;
+        // If the very first slice is lost for good, a segment that records the loss lets later merges get past it.
         if built.is_none() && lost.iter().any(|(after, until)| *after <= floor && floor < *until) {
             built = self.build_lost_segment(&manifest, settings.segment_bytes).await?;
         }
@@ -286,6 +300,8 @@ impl OplogStore {
             (index.manifest.clone(), index.tip.clone(), slice)
         })?;
 
+        // The new start is the last boundary at or before `keep_after`: the tip, the beginning of the unmerged slice that
+        // contains that position, or the end of a segment.
         let start = if keep_after >= tip.after {
             tip
         } else if let Some(previous) = slice {
@@ -410,6 +426,7 @@ impl OplogStore {
         Ok(())
     }
 
+    /// The order matters: writers rely on the oldest slice going first (`freed.rs`), and listings on the manifests going last.
     async fn delete_unused(&self, listing: Listing, manifest: &Manifest) -> Result<(), StoreError> {
         let floor = manifest.floor().after;
         for previous in listing.slices.into_keys().filter(|previous| *previous < floor) {

@@ -63,7 +63,9 @@ pub struct Verified {
 /// A slice to read: where it is stored and where it must end.
 #[derive(Clone)]
 pub(super) struct PlannedSlice {
+    /// The position before its first entry.
     pub(super) previous: Optime,
+    /// Its last entry.
     pub(super) last: Optime,
     size: u64,
     /// The key of its segment and its position there; `None` if it is not merged yet.
@@ -101,7 +103,7 @@ pub struct OplogReader {
     planned: VecDeque<PlannedSlice>,
     ahead: FuturesOrdered<BoxFuture<'static, Run>>,
     /// Sizes of the requests in `ahead`.
-    sizes: VecDeque<u64>,
+    request_sizes: VecDeque<u64>,
     /// What is left of the last answer.
     arrived: Run,
     /// The most bytes of the next request; see [`RUN_BYTES`].
@@ -110,7 +112,9 @@ pub struct OplogReader {
     max_requests: usize,
     /// The end of the last slice in `ahead`.
     requested_until: Optime,
+    /// The stretches that the caller does not need, and that are not read.
     skips: Skips,
+    /// `Some` while slices come from another store, since their object is damaged in this one.
     detour: Option<Detour>,
 }
 
@@ -125,7 +129,7 @@ impl OplogStore {
             checksum: None,
             planned: VecDeque::new(),
             ahead: FuturesOrdered::new(),
-            sizes: VecDeque::new(),
+            request_sizes: VecDeque::new(),
             arrived: Run::new(),
             run_bytes: RUN_BYTES.start,
             max_requests: AHEAD_REQUESTS.start,
@@ -247,49 +251,50 @@ impl OplogStore {
             }]),
             Some(SliceLocation::Segment(segment)) => {
                 let key = self.segment_key(&segment);
+                // A selection may have found the needed slices already, which saves reading the index of the segment.
                 let parts = match skips.needed_between(after, segment.end.after) {
                     [] => self.segment_parts(&segment).await?,
                     known => Arc::new(known.to_vec()),
                 };
                 let rest = parts.iter().filter(|part| part.last > after);
-                let step = |part: &Part| PlannedSlice {
+                let planned = |part: &Part| PlannedSlice {
                     previous: part.previous,
                     last: part.last,
                     size: u64::from(part.len),
                     within: Some((key.clone(), *part)),
                 };
-                Ok(rest.map(step).collect())
+                Ok(rest.map(planned).collect())
             }
         }
     }
 
-    pub(super) async fn fetch(self: Arc<Self>, step: PlannedSlice) -> Result<OplogSlice, StoreError> {
-        let bytes = self.read_stored_bytes(&step).await?;
-        self.decode(&step, bytes)
+    pub(super) async fn fetch(self: Arc<Self>, planned: PlannedSlice) -> Result<OplogSlice, StoreError> {
+        let bytes = self.read_stored_bytes(&planned).await?;
+        self.decode(&planned, bytes)
     }
 
-    async fn read_stored_bytes(&self, step: &PlannedSlice) -> Result<Bytes, StoreError> {
-        match &step.within {
-            None => self.objects.get(&step.key(&self.directory)).await,
+    async fn read_stored_bytes(&self, planned: &PlannedSlice) -> Result<Bytes, StoreError> {
+        match &planned.within {
+            None => self.objects.get(&planned.key(&self.directory)).await,
             Some((key, part)) => self.objects.get_range(key, part.range()).await,
         }
     }
 
     /// Reads adjacent slices with one request. If that meets damage, it reads them one by one, so that those before the
     /// damage are not lost.
-    async fn fetch_run(self: Arc<Self>, steps: Vec<PlannedSlice>) -> Run {
-        if steps.len() > 1
-            && let Some((key, first)) = &steps[0].within
+    async fn fetch_run(self: Arc<Self>, slices: Vec<PlannedSlice>) -> Run {
+        if slices.len() > 1
+            && let Some((key, first)) = &slices[0].within
         {
             let start = first.range().start;
-            let size: u64 = steps.iter().map(|step| step.size).sum();
+            let size: u64 = slices.iter().map(|planned| planned.size).sum();
             match self.objects.get_range(key, start..start + size).await {
                 Ok(mut all) => {
-                    let part = |step: PlannedSlice| {
-                        let bytes = all.split_to(all.len().min(step.size as usize));
-                        Ok((step, bytes))
+                    let part = |planned: PlannedSlice| {
+                        let bytes = all.split_to(all.len().min(planned.size as usize));
+                        Ok((planned, bytes))
                     };
-                    return steps.into_iter().map(part).collect();
+                    return slices.into_iter().map(part).collect();
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(error) => return Run::from([Err(error)]),
@@ -297,9 +302,9 @@ impl OplogStore {
         }
 
         let mut run = Run::new();
-        for step in steps {
-            let stored = self.read_stored_bytes(&step).await;
-            run.push_back(stored.map(|bytes| (step, bytes)));
+        for planned in slices {
+            let stored = self.read_stored_bytes(&planned).await;
+            run.push_back(stored.map(|bytes| (planned, bytes)));
             if run.back().is_some_and(Result::is_err) {
                 break;
             }
@@ -307,13 +312,14 @@ impl OplogStore {
         run
     }
 
-    fn decode(&self, step: &PlannedSlice, bytes: Bytes) -> Result<OplogSlice, StoreError> {
-        let opened = self.verify_slice(&step.key(&self.directory), step.previous, bytes)?;
-        if opened.header.last != step.last {
+    /// Verifies and decompresses a slice, which must begin and end where it was planned.
+    fn decode(&self, planned: &PlannedSlice, bytes: Bytes) -> Result<OplogSlice, StoreError> {
+        let opened = self.verify_slice(&planned.key(&self.directory), planned.previous, bytes)?;
+        if opened.header.last != planned.last {
             let last = opened.header.last;
-            let expected = step.last;
+            let expected = planned.last;
             return Err(self.broken_chain_error(
-                step.previous,
+                planned.previous,
                 format!("the slice ends at {last}, but the next one follows {expected}"),
             ));
         }
@@ -322,7 +328,7 @@ impl OplogStore {
             payload: opened
                 .frame
                 .payload()
-                .map_err(|error| self.broken_chain_error(step.previous, error))?,
+                .map_err(|error| self.broken_chain_error(planned.previous, error))?,
             checksum: hex::encode(opened.frame.checksum()),
             frame: opened.frame.bytes().clone(),
             header: opened.header,
@@ -404,7 +410,7 @@ impl OplogReader {
             // Whatever happens next, reading starts again from the position reached.
             self.planned.clear();
             self.ahead = FuturesOrdered::new();
-            self.sizes.clear();
+            self.request_sizes.clear();
             self.arrived.clear();
             self.requested_until = self.position;
 
@@ -427,20 +433,22 @@ impl OplogReader {
         ))
     }
 
+    /// One attempt of `next_stored`. After an error the queues no longer match `position`, and must be cleared.
     async fn try_next(&mut self) -> Result<Option<OplogSlice>, StoreError> {
         if self.arrived.is_empty() {
             self.read_ahead().await?;
             self.arrived = self.ahead.next().await.unwrap_or_default();
-            self.sizes.pop_front();
+            self.request_sizes.pop_front();
             self.run_bytes = RUN_BYTES.end.min(2 * self.run_bytes);
             self.max_requests = AHEAD_REQUESTS.end.min(self.max_requests + 1);
         }
 
-        let Some((step, bytes)) = self.arrived.pop_front().transpose()? else {
+        let Some((planned, bytes)) = self.arrived.pop_front().transpose()? else {
             return Ok(None);
         };
-        let slice = self.store.decode(&step, bytes)?;
+        let slice = self.store.decode(&planned, bytes)?;
 
+        // The link to the previous slice can be checked only if none was skipped in between.
         let follows_last = self.skips.continues_after(self.position) == self.position;
         if follows_last
             && let Some(checksum) = &self.checksum
@@ -458,15 +466,16 @@ impl OplogReader {
 
     /// Starts reads until enough of them are running.
     async fn read_ahead(&mut self) -> Result<(), StoreError> {
-        while self.sizes.len() < self.max_requests && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
+        while self.request_sizes.len() < self.max_requests && self.request_sizes.iter().sum::<u64>() < AHEAD_BYTES {
+            // Jump over a skipped stretch, and drop the slices that were planned within it.
             self.requested_until = self.skips.continues_after(self.requested_until);
             self.planned
-                .drain(..self.planned.partition_point(|step| step.last <= self.requested_until));
+                .drain(..self.planned.partition_point(|slice| slice.last <= self.requested_until));
             if self.planned.is_empty() {
                 match self.store.plan(self.requested_until, &self.skips).await {
-                    Ok(steps) => self.planned.extend(steps),
+                    Ok(slices) => self.planned.extend(slices),
                     // Return the slices before it first; then the same error occurs again.
-                    Err(_) if !self.sizes.is_empty() => break,
+                    Err(_) if !self.request_sizes.is_empty() => break,
                     Err(error) => return Err(error),
                 }
             }
@@ -474,7 +483,7 @@ impl OplogReader {
             let run = self.next_run();
             let Some(last) = run.last() else { break };
             self.requested_until = last.last;
-            self.sizes.push_back(run.iter().map(|step| step.size).sum());
+            self.request_sizes.push_back(run.iter().map(|slice| slice.size).sum());
             self.ahead.push_back(self.store.clone().fetch_run(run).boxed());
         }
         Ok(())

@@ -1,6 +1,10 @@
 //! Grooming packs: a scan marks the living blocks, a plan selects packs to delete, and their living blocks are copied
 //! elsewhere.
 //!
+//! The caller goes through these steps: [`PackStore::begin_live_scan`]; [`LiveBlockScan::enter`] or [`LiveBlockScan::mark`] for
+//! each block in use; [`LiveBlockScan::weigh`], [`plan`] and [`batches`]; and for each batch [`LiveBlockScan::condemn`] and
+//! [`LiveBlockScan::remove`]. A pack is *condemned* once no owner may use its blocks any more.
+//!
 //! Write order: living blocks durable elsewhere → the caller publishes the condemnation, with its epoch → the pack is
 //! deleted. Reversed, blocks would be lost by a crash, or by another owner that still uses the old pack's index. A
 //! groom that is interrupted before the last step leaves a pack whose living blocks may be stored twice, which the next
@@ -170,6 +174,7 @@ impl PackStore {
         Ok(gone)
     }
 
+    /// Deletes a pack and returns its key; `None` if the store does not allow that yet.
     async fn delete(&self, key: &str) -> Result<Option<String>, StoreError> {
         self.inner.check_fence().await?;
         // The pack has no living blocks. Forget it before the delete: even a failed delete may remove it, and no check
@@ -269,7 +274,7 @@ impl LiveBlockScan {
         // Packs without a living block need no write, so even a store without a reserve can delete them.
         if copied > 0 {
             inner.state().close_moved(moved);
-            self.store.flush_moved().await?;
+            self.store.flush_groom_packs().await?;
         }
 
         // A failed repair may have moved the blocks of a pack into the open pack, which is only in memory. Such a *drained*

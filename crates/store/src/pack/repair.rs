@@ -201,6 +201,8 @@ impl PackStore {
         Ok(())
     }
 
+    /// Moves a block into the open pack. Its old pack counts as *drained* until that is durable, so that no groom deletes it
+    /// earlier.
     fn put_again(&self, id: BlockId, stored: Bytes) {
         let mut state = self.inner.state();
         if let Some(BlockState::Packed { key, .. }) = state.find(&id) {

@@ -3,6 +3,13 @@
 //! A new block is *pending*: first in the one *open* pack, and then in a *closed* pack that waits to be written. Once that is
 //! durable, the block moves to the table. A closed pack has a *number*, which identifies it in memory, and a *sequence number*,
 //! which is part of its key and changes if that key is taken.
+//!
+//! ```text
+//! add ──> open ── close ──> closed ── record_written ──> table <── load (a pack found in the store)
+//! ```
+//!
+//! A durable pack has another number, a `u32`: its position in `packs`. The table knows one location for each block, so if
+//! several packs have a block, the one that was loaded last counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -40,6 +47,7 @@ struct Closed {
 /// The state. Maps by block id are for lookup only; the order of blocks comes from the vectors.
 #[derive(Default)]
 pub struct State {
+    /// The location of each durable block.
     pub(super) table: Table,
     /// The keys of all packs that were ever loaded. The table refers to a pack by its position here.
     pub(super) packs: Vec<String>,
@@ -52,13 +60,18 @@ pub struct State {
     /// `Some` while the packs are known from a saved listing, which may lack some. It has the packs that this process has deleted
     /// since: a later listing may still show one, and must not bring its blocks back.
     deleted_since_saved: Option<BTreeSet<String>>,
+    /// The compressed bytes of the blocks in the open and the closed packs.
     pub(super) pending: HashMap<BlockId, Bytes>,
+    /// The blocks of the open pack, in their order.
     open: Vec<BlockId>,
     open_bytes: usize,
+    /// The closed packs by their numbers.
     closed: BTreeMap<u64, Closed>,
+    /// The number for the next closed pack.
     next_closed: u64,
     next_sequence: u64,
     pub(super) figures: PackStats,
+    /// The marks of a groom, while its scan for living blocks runs.
     pub(super) live_blocks: Option<LiveBlocks>,
     /// Lengths of `packs`, in the same order.
     sizes: Vec<u64>,
@@ -70,7 +83,7 @@ pub struct State {
     pub(super) lost: BTreeSet<BlockId>,
     /// Damaged blocks that reads came across, with their packs.
     pub(super) read_errors: Vec<(BlockId, String)>,
-    /// Changes whenever one is added to them.
+    /// Signals each addition to `read_errors`.
     pub(super) read_failed: tokio::sync::watch::Sender<()>,
 }
 

@@ -34,11 +34,12 @@ pub async fn store_wrapped(
         deployment: deployment.clone(),
         wrapped: wrapped.clone(),
     };
-    let sealed = json_record::seal(KIND, &record)?;
+    // `json_record::seal` adds a checksum, and does not encrypt.
+    let encoded = json_record::seal(KIND, &record)?;
 
     let present = objects.list(&data_keys::revisions(deployment, wrapped.key)).await?;
     let is_listed = present.iter().any(|object| object.key == key);
-    if !is_listed && objects.put_new(&key, sealed.clone()).await? == Put::Created {
+    if !is_listed && objects.put_new(&key, encoded.clone()).await? == Put::Created {
         tracing::debug!(%deployment, "wrote the wrapped data key to the store");
         return Ok(());
     }
@@ -46,7 +47,7 @@ pub async fn store_wrapped(
     let stored = objects.get(&key).await?;
     if json_record::open::<Record>(KIND, &key, &stored).ok() != Some(record) {
         // The stored record differs. The control state decides which key is right.
-        objects.put(&key, sealed).await?;
+        objects.put(&key, encoded).await?;
     }
     Ok(())
 }
@@ -90,6 +91,7 @@ pub async fn read(objects: &dyn Objects, deployment: &DeploymentName) -> Result<
             Ok(record)
                 if record.deployment == *deployment && data_keys::key(deployment, &record.wrapped) == object.key =>
             {
+                // The listing is sorted by key, so a higher revision comes later and replaces a lower one.
                 found.insert(record.wrapped.key, record.wrapped);
             }
             Ok(_) => last_error = Some(StoreError::damaged(&object.key, "it has another data key")),

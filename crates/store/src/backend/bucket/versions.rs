@@ -102,6 +102,7 @@ fn decode_key(key: &str) -> String {
         .unwrap_or_default()
 }
 
+/// The version that was current at that time, which may be a delete marker.
 fn version_at(history: &[Version], at: Timestamp) -> Option<&Version> {
     history.iter().find(|version| version.last_modified <= at)
 }
@@ -126,6 +127,7 @@ pub struct VersionListing {
     pub(super) bucket: S3Bucket,
     prefix: String,
     pub(super) at: Timestamp,
+    /// Where the next page starts; `None` at the end.
     next: Option<Marker>,
     /// The last key of the last page, which may have more versions.
     pending: Histories,
@@ -146,6 +148,7 @@ impl VersionListing {
 
         // The last key may have more versions on the next page, so it is held back.
         let mut pending = if next.is_some() { histories.pop_last() } else { None };
+        // If the page ends among the deleted objects of a queue, jump to the last of those.
         if let Some((_, history)) = &pending
             && let Some((directory, rank)) = deleted_from_queue(history, self.at)
         {

@@ -53,10 +53,11 @@ pub async fn connect(
     let shown = redact::uri(&config.connection);
     let parsed = ConnectionString::parse(&config.connection).map_err(|message| refused(&shown, message))?;
 
+    // The password is read again when its file changes, or one that the connection string names.
     let file = config.password_file.clone();
     let blocking = host.blocking.clone();
-    let files = Vec::from_iter(file.iter().chain(parsed.files()).cloned());
-    let read = move || {
+    let watched_files = Vec::from_iter(file.iter().chain(parsed.files()).cloned());
+    let read_password = move || {
         let Some(file) = &file else { return Ok(None) };
         let found = read_text(file)
             .map_err(|error| error.to_string())
@@ -65,16 +66,18 @@ pub async fn connect(
             .map(Some)
             .map_err(|error| format!("passwordFile {}: {error}", file.display()))
     };
-    let password = host.blocking(move || Watched::open(files, blocking, read)).await;
+    let password = host
+        .blocking(move || Watched::open(watched_files, blocking, read_password))
+        .await;
     let password = password.map_err(|error| refused(&shown, error))?;
 
-    let first = password.current().await;
-    let (objects, set) = connect_and_prepare(config, first.as_deref(), access, host).await?;
+    let first_password = password.current().await;
+    let (objects, set) = connect_and_prepare(config, first_password.as_deref(), access, host).await?;
     let renewed = RenewedObjects {
         config: config.clone(),
         host: host.clone(),
         password,
-        opened: Mutex::new((first, objects)),
+        opened: Mutex::new((first_password, objects)),
     };
     Ok((Arc::new(renewed), set))
 }
@@ -119,7 +122,7 @@ async fn connect_and_prepare(
         return Ok((opened, set));
     }
 
-    set.id = set_id(&opened).await;
+    set.id = read_replica_set_id(&opened).await;
     let listing = IndexModel::builder()
         .keys(doc! { "_id": 1, "size": 1 })
         .options(IndexOptions::builder().name(LISTING.to_owned()).build())
@@ -133,8 +136,8 @@ async fn connect_and_prepare(
     let uncompressed = doc! { "wiredTiger": { "configString": "block_compressor=none" } };
     for (name, engine) in [("chunks", Some(uncompressed)), ("pending", None)] {
         let create = || {
-            let create = opened.database.create_collection(name);
-            create.optional(engine.clone(), |create, engine| create.storage_engine(engine))
+            let request = opened.database.create_collection(name);
+            request.optional(engine.clone(), |request, engine| request.storage_engine(engine))
         };
         match failure::retry(create).await {
             Err(error) if !failure::exists_already(&error) => return Err(failure::store_error(&shown, &error)),
@@ -186,7 +189,7 @@ async fn options(config: &MongodbStore, password: Option<&str>, shown: &str) -> 
     Ok(options)
 }
 
-async fn set_id(opened: &MongodbObjects) -> Option<String> {
+async fn read_replica_set_id(opened: &MongodbObjects) -> Option<String> {
     let admin = opened.database.client().database("admin");
     let reply = admin.run_command(doc! { "replSetGetConfig": 1 }).await.ok()?;
     let settings = reply.get_document("config").ok()?.get_document("settings").ok()?;

@@ -4,6 +4,14 @@
 //! Order for an object with chunks: entry in `pending` → chunks → a transaction that adds the object and removes the
 //! entry. Each step is acknowledged by a majority before the next. Reversed, a crash would leave an object without its
 //! bytes, or chunks that are never found again.
+//!
+//! ```text
+//! being written         in use         being deleted                     gone
+//! pending: {_id}   ->   no entry   ->  pending: {_id, dropped: true}  -> no entry, no chunks
+//! ```
+//!
+//! The blob of an abandoned write skips the second state. Only an entry without `dropped` lets a blob get into use, so a cleanup
+//! and a slow writer cannot both succeed.
 
 use std::time::Duration;
 
