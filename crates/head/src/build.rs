@@ -1,12 +1,20 @@
 //! Initial sync: the slices of a collection, in the order of its scan, become its bottom layer.
 //!
-//! Consecutive slices of one part become *runs*, trees of their own: leaves that the agent made get their parents, and plain
-//! documents are sorted in memory first. This needs only those slices, so several runs are built at once while the transfer
-//! continues. At the end the runs are merged, at most
-//! [`limits::MERGE_FAN_IN`] at a time. So memory is bounded for any collection: by the slices of the runs being built,
-//! or by one node per level of each run being merged. Runs that do not overlap, as when documents were scanned in the
-//! order of their `_id`s, are concatenated: whole subtrees are taken over. Runs of random `_id`s interleave, so every
-//! leaf is rewritten; several ranges of keys are merged at once then. Merges leave blocks behind that nothing refers to.
+//! 1. Consecutive slices of one part become *runs*, trees of their own. [`Builder::adopt`] adds parents to the leaves that the
+//!    agent made, and [`Builder::run`] sorts plain documents in memory. This needs only those slices, so several runs are built
+//!    at once while the transfer continues.
+//! 2. If many runs overlap, as those of random `_id`s do, they *interleave*, and every leaf must be rewritten.
+//!    [`Builder::ranges`] then divides the keys, so that several calls of [`Builder::merge_range`] can share the work.
+//! 3. [`Builder::merge`] makes one tree. Runs that overlap form a *group*, which is merged. The groups are concatenated, which
+//!    takes whole subtrees over.
+//!
+//! ```text
+//! keys of the runs:  1..40  35..60     61..90     95..99
+//! groups:            [ merged    ]     [ kept ]   [ kept ]
+//! ```
+//!
+//! One merge takes at most [`limits::MERGE_FAN_IN`] runs. So memory is bounded for any collection: by the slices of the runs
+//! being built, or by one node per level of each run being merged. Merges leave blocks behind that nothing refers to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,9 +75,11 @@ pub struct Built {
 /// Some consecutive slices of one part of a collection, sorted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortedRun {
+    /// `None` if it has no documents.
     root: Option<Root>,
     /// None of its keys is below this one. A root names only the last.
     first: Bytes,
+    /// See [`Built::next_place`].
     next_place: u64,
 }
 
@@ -118,15 +128,15 @@ impl Builder {
 
     /// Makes runs of consecutive leaves of one part, without reading them.
     pub async fn adopt(&self, meta: &CollectionMeta, leaves: &[ListedLeaf]) -> Result<Vec<SortedRun>, HeadError> {
+        if !leaves.is_empty() && is_capped(meta.options.as_bytes()) {
+            return Err(HeadError::document(
+                meta.uuid,
+                "its order in a capped collection was not sent; resync this deployment",
+            ));
+        }
+
         let mut runs = Vec::new();
         for run in leaves.chunk_by(are_neighbours) {
-            if is_capped(meta.options.as_bytes()) {
-                return Err(HeadError::document(
-                    meta.uuid,
-                    "its order in a capped collection was not sent; resync this deployment",
-                ));
-            }
-
             let mut writer = TreeWriter::new(self.blocks.clone());
             for ListedLeaf { entry, .. } in run {
                 if !self.blocks.contains(entry.id) {
@@ -237,6 +247,7 @@ impl Builder {
 
     /// One tree of these groups of runs; all keys of a group are below those of the next.
     async fn merge_groups(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
+        // A single run that is wanted whole is the result already.
         if let ([group], KeyRange { start: None, end: None }) = (groups, range)
             && let [only] = &group[..]
         {
@@ -251,6 +262,7 @@ impl Builder {
         writer.finish().await
     }
 
+    /// Merges one group of runs, and appends the records within `range` to `writer`.
     async fn merge_into(
         &self,
         writer: &mut TreeWriter,
@@ -276,7 +288,9 @@ impl Builder {
                     writer.reuse(level, &entry).await?;
                 }
                 Some(Step::Record { key, oldest, mut newer }) if range.ends_after(&key) => {
-                    if let Value::Stored(value) = newer.pop().unwrap_or(oldest).1 {
+                    // Of a document that was scanned twice, the later copy counts.
+                    let (_, latest) = newer.pop().unwrap_or(oldest);
+                    if let Value::Stored(value) = latest {
                         writer.add(key, &value).await?;
                     }
                 }

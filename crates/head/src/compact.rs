@@ -6,6 +6,12 @@
 //! too much, only the newest layers are merged with each other, by size tiers (`tiers.rs`). Such a merge only appends the
 //! updates of a document, so it looks a busy document up in the layers below, and writes it whole.
 //!
+//! ```text
+//! stack, oldest first:     [bottom][a][b][c]      a, b and c are the *changes*
+//! after a full compaction: [new bottom]           `from` is 0
+//! after merging a tier:    [bottom][a][b + c]     `from` is 2
+//! ```
+//!
 //! Layers are immutable, so entries can be applied, images be written and newer layers be merged during a compaction. If
 //! the collection was cleared, dropped or compacted otherwise in the meantime, the result is dropped.
 
@@ -33,8 +39,10 @@ use crate::yield_budget::YieldBudget;
 #[derive(Clone, Debug)]
 pub struct CompactionJob {
     pub(crate) collection: CollectionUuid,
+    /// The generation of the collection when the job was made, by which the head recognises an outdated result.
     pub(crate) generation: u64,
     capped: bool,
+    /// The whole stack when the job was made, bottom first.
     layers: Vec<Layer>,
     scope: Scope,
 }
@@ -216,13 +224,8 @@ impl CompactionJob {
                 (Outcome::Unchanged, Scope::Tier { from }) => from,
                 (Outcome::Unchanged, _) => 0,
             };
-            // If a full compaction was too costly, the next survey waits until the changes have grown by a fraction.
-            let costly_bytes = match self.scope {
-                Scope::Tier { .. } => None,
-                _ if matches!(outcome, Outcome::Merged(_)) && from == 0 => Some(0),
-                Scope::ByCost { costly_bytes, .. } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
-                _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
-            };
+            let is_fully_compacted = matches!(outcome, Outcome::Merged(_)) && from == 0;
+            let costly_bytes = self.next_costly_bytes(is_fully_compacted);
 
             let mut result = CompactionResult {
                 collection: self.collection,
@@ -242,6 +245,18 @@ impl CompactionJob {
             }
             Ok(result)
         })
+    }
+
+    /// The value of [`Surveyed::costly_bytes`] after this job; `None` if the job did not consider a full compaction.
+    fn next_costly_bytes(&self, is_fully_compacted: bool) -> Option<u64> {
+        match self.scope {
+            Scope::Tier { .. } => None,
+            _ if is_fully_compacted => Some(0),
+            // No survey was due, so the threshold stays.
+            Scope::ByCost { costly_bytes, .. } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
+            // A full compaction was too costly, so the next survey waits until the changes have grown by a fraction.
+            _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
+        }
     }
 
     /// Chooses the layers and merges them.
@@ -271,6 +286,7 @@ impl CompactionJob {
         self.layers.len() > limits::STACK_MAX_LAYERS
     }
 
+    /// The bytes of all layers above the bottom.
     fn bytes_of_change(&self) -> u64 {
         self.layers[1..].iter().map(|layer| layer.root.bytes).sum()
     }
@@ -327,6 +343,7 @@ impl CompactionJob {
                 Some(Step::Subtree { level, entry, .. }) => {
                     writer.reuse(level, &entry).await?;
                 }
+                // Only one layer has the key, and its record can be copied without decoding it.
                 Some(Step::Record {
                     key,
                     oldest: (run, Value::Stored(stored)),
@@ -415,6 +432,7 @@ fn is_busy(record: &Record) -> bool {
     matches!(record, Record::Changes(_)) && record.weight() >= limits::BUSY_DOCUMENT_BYTES
 }
 
+/// The index of the lowest layer of a tier that is due for a merge, above the `fixed` lowest layers.
 fn due_tier_start(layers: &[Layer], fixed: usize) -> Option<usize> {
     tiers::due_from(&Vec::from_iter(layers.iter().map(|layer| layer.root.bytes)), fixed)
 }

@@ -29,9 +29,11 @@ pub struct Lookup<'a> {
     collection: CollectionUuid,
     namespace: &'a Namespace,
     blocks: Arc<dyn Blocks>,
+    /// The root of each layer, from which a [`Prefetch`] finds the leaves.
     roots: Vec<&'a Root>,
-    /// Oldest first, like the tables.
+    /// A cursor in each layer, oldest first.
     layers: Vec<Cursor>,
+    /// The changes that are still in memory, oldest first. They are newer than all layers.
     tables: Vec<&'a Table>,
 }
 
@@ -86,6 +88,7 @@ impl<'a> Lookup<'a> {
 #[derive(Default)]
 pub struct Candidates {
     pairs: Vec<Pair>,
+    /// The remaining keys of the tables in memory that the states do not share. All count as candidates, without a comparison.
     in_memory: BTreeSet<Bytes>,
 }
 
@@ -115,7 +118,11 @@ impl Candidates {
                 [Some(only), None] | [None, Some(only)] => (only.empty_partner(), only),
                 [None, None] => return,
             };
-            self.pairs.push(Pair { old, new, key: None });
+            self.pairs.push(Pair {
+                old,
+                new,
+                peeked_key: None,
+            });
         }
     }
 
@@ -124,19 +131,19 @@ impl Candidates {
         let sides = 2 * self.pairs.len().max(1);
         let window = limits::READ_AHEAD_BYTES / sides as u64;
         for pair in &mut self.pairs {
-            if pair.key.is_none() {
-                pair.key = pair.next(window).await?;
+            if pair.peeked_key.is_none() {
+                pair.peeked_key = pair.next(window).await?;
             }
         }
 
-        let keys = self.pairs.iter().filter_map(|pair| pair.key.as_ref());
+        let keys = self.pairs.iter().filter_map(|pair| pair.peeked_key.as_ref());
         let Some(least) = keys.chain(self.in_memory.first()).min().cloned() else {
             return Ok(None);
         };
 
         self.in_memory.remove(&least);
         for pair in &mut self.pairs {
-            pair.key.take_if(|key| *key == least);
+            pair.peeked_key.take_if(|key| *key == least);
         }
         Ok(Some(DocumentKey(least)))
     }

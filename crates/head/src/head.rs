@@ -66,8 +66,10 @@ pub struct Head {
     /// As reported by the source or, after an upgrade, as its feature compatibility shows.
     source_version: String,
     interpreter: Interpreter,
+    /// See [`Begin::begin_applying`].
     begin_applying: Optime,
     applied: Optime,
+    /// See [`Image::consistent_from`].
     consistent_from: Option<Optime>,
     collections: BTreeMap<CollectionUuid, Collection>,
     /// See [`Head::filter`].
@@ -190,6 +192,7 @@ impl Head {
         });
     }
 
+    /// Adds a collection, in place of any with its UUID, and decides whether its documents are kept, only counted or left out.
     fn insert(&mut self, definition: Definition) {
         let generation = self.new_generation();
         self.drop_collection(definition.uuid);
@@ -211,6 +214,7 @@ impl Head {
         self.collections.insert(collection.uuid(), collection);
     }
 
+    /// A collection gets a new *generation* when it is created or cleared. The results of jobs for an older one are dropped.
     fn new_generation(&mut self) -> u64 {
         self.last_generation += 1;
         self.last_generation
@@ -224,9 +228,10 @@ impl Head {
         }
     }
 
+    /// Whether a collection counts in [`Head::live`].
     fn is_live(&self, collection: &Collection) -> bool {
         let is_purged = |purges: &Purges| purges(collection.namespace());
-        // A compaction empties and drops the state of an encrypted collection.
+        // MongoDB itself empties and drops the state collections of an encrypted collection when it compacts them.
         let is_state = collection.namespace().encrypted_owner().is_some();
         collection.is_user_collection()
             && !is_state

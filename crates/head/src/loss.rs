@@ -120,6 +120,7 @@ impl ImageLoss {
 pub struct Survey<F> {
     blocks: Arc<dyn Blocks>,
     known: F,
+    /// The parents of leaves below which nothing is lost.
     whole: BTreeSet<BlockId>,
 }
 
@@ -175,37 +176,42 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
 
         while let Position::Subtree { level, entry } = cursor.position() {
             let id = entry.id;
+            // All leaves of the previous parent are passed.
             if level > 0 {
                 self.whole.extend(parent.take());
             }
 
-            // `None` stands for a block that is known to be lost, and so is not read.
-            let read = match ((self.known)(id), level) {
-                (Known::Lost, _) => None,
-                (Known::Doubtful, 0) => Some(self.blocks.get(id).await.map(drop).map_err(HeadError::from)),
-                _ if level == 0 || self.whole.contains(&id) => Some(Ok(())),
+            let is_lost = match ((self.known)(id), level) {
+                (Known::Lost, _) => true,
+                (Known::Doubtful, 0) => shows_loss(self.blocks.get(id).await.map(drop).map_err(HeadError::from))?,
+                _ if level == 0 || self.whole.contains(&id) => false,
                 _ => match cursor.open().await {
                     Ok(()) => {
                         parent = (level == 1).then_some(id);
                         continue;
                     }
-                    failed => Some(failed),
+                    failed => shows_loss(failed)?,
                 },
             };
 
-            match read {
-                Some(Ok(())) => {}
-                Some(Err(error)) if !is_block_error(&error) => return Err(error),
-                _ => {
-                    holes.extend(cursor.hole());
-                    parent = None;
-                }
+            if is_lost {
+                holes.extend(cursor.hole());
+                parent = None;
             }
             cursor.skip();
         }
 
         self.whole.extend(parent);
         Ok(holes)
+    }
+}
+
+/// Whether the outcome of a read shows that its block is lost. An error of the store is passed on.
+fn shows_loss(read: Result<(), HeadError>) -> Result<bool, HeadError> {
+    match read {
+        Ok(()) => Ok(false),
+        Err(error) if is_block_error(&error) => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -101,6 +101,7 @@ impl<M> Run<M> {
         }
     }
 
+    /// Takes the next record; `None` before a subtree or at the end.
     fn take(&mut self) -> Option<(Bytes, Value<M>)> {
         match self {
             Run::Tree(cursor) => {
@@ -154,6 +155,7 @@ impl<M> Merge<M> {
         }
     }
 
+    /// Opens the next subtree of a run, and remembers its range of keys if that fails.
     async fn open(&mut self, run: usize) -> Result<(), HeadError> {
         let Run::Tree(cursor) = &mut self.runs[run] else {
             return Ok(());
@@ -163,10 +165,10 @@ impl<M> Merge<M> {
         opened
     }
 
-    /// The next step. `take` gets the run, level and entry of a subtree, and says whether the caller would take it whole.
+    /// The next step. `can_take_whole` is asked about a subtree, with its run, level and entry.
     pub async fn next(
         &mut self,
-        take: impl Fn(usize, u8, &Entry) -> bool + Send,
+        can_take_whole: impl Fn(usize, u8, &Entry) -> bool + Send,
     ) -> Result<Option<Step<M>>, HeadError> {
         loop {
             // Up to its limit, the leading run is read without a look at the others.
@@ -182,7 +184,7 @@ impl<M> Merge<M> {
                         }));
                     }
                     Position::Subtree { level, entry } if below(&entry.last) => {
-                        if take(run, level, entry) {
+                        if can_take_whole(run, level, entry) {
                             let entry = entry.clone();
                             if let Run::Tree(cursor) = &mut self.runs[run] {
                                 cursor.skip();
@@ -192,6 +194,7 @@ impl<M> Merge<M> {
                         self.open(run).await?;
                         continue;
                     }
+                    // The run has reached its limit. With many runs, the heap knows the next leader.
                     Position::Record(_) if !self.others.is_empty() => {
                         self.leading = self.next_leader(run);
                         continue;
@@ -200,7 +203,7 @@ impl<M> Merge<M> {
                 }
             }
 
-            match self.choose(&take) {
+            match self.choose(&can_take_whole) {
                 Choice::End => return Ok(None),
                 Choice::Open(run) => self.open(run).await?,
                 Choice::Leading(run, limit) => {
@@ -220,13 +223,15 @@ impl<M> Merge<M> {
 
     /// Which of the others leads once `run` has reached its limit; `None` if several runs are at the least key.
     fn next_leader(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
+        // `run` joins the heap in place of the least run there, whose limit is then the new top.
         let waiting = Reverse((self.runs[run].owned_bound()?, run));
         let Reverse((key, next)) = std::mem::replace(&mut *self.others.peek_mut()?, waiting);
         let Reverse((limit, _)) = self.others.peek()?;
         (key < *limit).then(|| (next, Some(limit.clone())))
     }
 
-    fn choose(&self, take: &impl Fn(usize, u8, &Entry) -> bool) -> Choice {
+    /// Looks at every run, to find the next leader or what must happen before one is known.
+    fn choose(&self, can_take_whole: &impl Fn(usize, u8, &Entry) -> bool) -> Choice {
         // The runs with the least and the second least bound, each with that bound.
         let mut least: Option<(usize, &[u8])> = None;
         let mut second: Option<(usize, &[u8])> = None;
@@ -255,12 +260,14 @@ impl<M> Merge<M> {
             return Choice::End;
         };
         let is_subtree = match self.runs[first].position() {
-            Position::Subtree { level, entry } if !take(first, level, entry) => return Choice::Open(first),
+            Position::Subtree { level, entry } if !can_take_whole(first, level, entry) => return Choice::Open(first),
             position => matches!(position, Position::Subtree { .. }),
         };
         // No other bound is below that of `first`, but a subtree among them may begin below it.
-        if subtrees > usize::from(is_subtree) {
-            return Choice::Open(smallest.1);
+        let another_is_at_subtree = subtrees > usize::from(is_subtree);
+        if another_is_at_subtree {
+            let (_, run) = smallest;
+            return Choice::Open(run);
         }
 
         match second {
@@ -271,7 +278,8 @@ impl<M> Merge<M> {
         }
     }
 
-    fn least_bound(&self) -> Option<usize> {
+    /// The oldest of the runs that have the least bound.
+    fn run_with_least_bound(&self) -> Option<usize> {
         let bounds = self
             .runs
             .iter()
@@ -282,7 +290,7 @@ impl<M> Merge<M> {
 
     /// Takes the record with the least key from every run that has it.
     fn take_tied(&mut self) -> Option<Step<M>> {
-        let least = self.least_bound()?;
+        let least = self.run_with_least_bound()?;
         let (key, value) = self.runs[least].take()?;
 
         let mut newer = Vec::new();

@@ -2,6 +2,13 @@
 //!
 //! One reader takes the leaves of all layers in the order of their last keys, so the store gets the same requests as from one
 //! scan. A range owns its leaves. A leaf that reaches beyond the end of a range belongs to the next range too.
+//!
+//! ```text
+//! bottom layer:  [1..10][11..20][21..30]
+//! newer layer:   [5..............25]
+//! ```
+//!
+//! If the first range ends at 20, both ranges get the leaf of the newer layer, and each uses only its own keys of it.
 
 use std::sync::Arc;
 
@@ -87,6 +94,7 @@ impl Ranges {
             }
         };
 
+        // The next leaf of each layer may begin within this range, so the range gets a copy of it.
         let layers = leaves.into_iter().zip(&self.layers).map(|(mut leaves, (_, next))| {
             leaves.extend(next.clone());
             Run::Tree(Cursor::of_leaves(self.blocks.clone(), leaves, self.from.clone()))

@@ -133,6 +133,7 @@ impl Scan {
         error.with_lost_range(self.source.uuid, &self.source.namespace, self.merge.hole())
     }
 
+    /// Composes the records of one key; `None` if they give no document.
     fn document(&self, step: Step<Record>) -> Result<Option<Scanned>, HeadError> {
         let Step::Record { key, oldest, newer } = step else {
             return Ok(None);
@@ -142,6 +143,7 @@ impl Scan {
         match record.and_then(|record| stack::resolve(self.source.uuid, &key, record)) {
             Ok(ResolvedRecord::Document { doc, place }) => Ok(Some((DocumentKey(key), doc, place))),
             Ok(_) => Ok(None),
+            // An omitted subtree may have had the version that this change was made for.
             Err(HeadError::Change { .. }) if self.source.has_omissions => Ok(None),
             Err(error) => Err(error),
         }

@@ -1,4 +1,13 @@
 //! Walks two layers side by side, and finds the keys at which they differ. Subtrees that both have are skipped unread.
+//!
+//! The id of a block is a hash of its content, so subtrees with the same id have the same records:
+//!
+//! ```text
+//! leaves of the old layer:  A  B  C  D
+//! leaves of the new layer:  A  X  Y  D
+//! ```
+//!
+//! A and D are skipped. B and C are read together, as are X and Y, and their records are compared one by one.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +25,7 @@ pub(super) struct Pair {
     pub old: Side,
     pub new: Side,
     /// Where the caller keeps a result of [`Pair::next`] until it hands it out.
-    pub key: Option<Bytes>,
+    pub peeked_key: Option<Bytes>,
 }
 
 impl Pair {
@@ -76,6 +85,7 @@ impl Side {
         Side::new(self.blocks.clone(), Cursor::new(self.blocks.clone(), None, None))
     }
 
+    /// Moves past the next record, and returns its key; `None` at the end. The cursor must not be before a subtree.
     fn take_key(&mut self) -> Option<Bytes> {
         let key = self.cursor.bound();
         self.cursor.skip();
@@ -111,9 +121,10 @@ fn unshared_blocks(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -
     let mut ids = Vec::new();
     let mut bytes = 0;
     for entry in siblings.iter().filter(|entry| !other_ids.contains(&entry.id)) {
-        // A parent that the other cursor has not opened yet may have the remaining siblings.
-        let is_known = has_ended || others.last().is_some_and(|final_entry| entry.last <= final_entry.last);
-        if !is_known || bytes >= window {
+        // Beyond its last known subtree, the other cursor may still find this block in a parent that it has not opened yet.
+        let is_within_others = others.last().is_some_and(|final_entry| entry.last <= final_entry.last);
+        let is_surely_unshared = has_ended || is_within_others;
+        if !is_surely_unshared || bytes >= window {
             break;
         }
 

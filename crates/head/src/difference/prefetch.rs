@@ -3,6 +3,9 @@
 //! A lookup alone waits for one block after another. Here many requests run at once, other cores decompress their answers, and a
 //! block that several states share is read once. Only speed depends on this: a lookup reads any block that is missing, and
 //! reports the error.
+//!
+//! [`Prefetch::new`] descends all trees level by level, and hands each subtree the range of keys that can be in it. That gives
+//! the list of wanted leaves. Each lookup then calls `advance_to`, which keeps a few batches of these leaves on their way.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -53,9 +56,11 @@ impl UpcomingKeys {
 /// The blocks that some lookups need for some keys. The default has none.
 #[derive(Default)]
 pub struct Prefetch {
+    /// The keys that will be looked up, in ascending order.
     keys: Vec<DocumentKey>,
     /// The blockstore of each lookup.
     stores: Vec<Arc<dyn Blocks>>,
+    /// The nodes that were read on the way down, up to a limit of memory.
     interior_nodes: BTreeMap<BlockId, Bytes>,
     /// Leaves go through these three fields, in the order of their first wanted keys.
     waiting: VecDeque<Subtree>,
@@ -71,9 +76,11 @@ struct Subtree {
     store: usize,
     /// Indexes into `Prefetch::keys`.
     keys: Range<usize>,
+    /// About how much memory its leaves take.
     bytes: u64,
 }
 
+/// Leaves that are requested together.
 struct Batch {
     /// The index of the first key that needs the batch.
     first_key: usize,

@@ -3,6 +3,15 @@
 //! A partial collection keeps its definition, so that it is known when a rename or another filter lets it in. While it is
 //! copied it takes the oplog as usual. A page then replaces what is there for its documents, and the changes that they had
 //! since the page was ordered are applied again. The copy belongs to a [`Repair`], and counts once that takes effect.
+//!
+//! A collection is *partial* while the head lacks its documents, and a *page* is the answer to one read of the source:
+//!
+//! ```text
+//! begin_copy
+//! begin_page     from here on, the repair records the effects on the collection
+//!   the source reads {_id: 1, n: 5}; then an entry sets n to 6, and the head applies it
+//! end_page       puts {_id: 1, n: 5}, and applies the recorded change again: n is 6
+//! ```
 
 use std::collections::BTreeSet;
 
@@ -57,6 +66,7 @@ impl Head {
         std::mem::take(&mut self.coverage_change)
     }
 
+    /// Counts the difference between `before` and the present live counts as a change of coverage.
     fn record_coverage_change(&mut self, before: Counts) {
         for ((sum, now), before) in self.coverage_change.iter_mut().zip(self.live.counts()).zip(before) {
             *sum += now - before;
@@ -125,6 +135,7 @@ impl Head {
         let mut effects = effects_of_page(uuid, documents, &later_effects)?;
         self.apply_effects(self.applied, &mut effects)?;
 
+        // The next page of a capped collection begins after this page's last document, so the repair watches whether that moves.
         let mut corrections = repair.0.lock();
         if let Some(last) = &last
             && self.collection(uuid).is_some_and(Collection::is_capped)

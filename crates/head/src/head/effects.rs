@@ -84,10 +84,10 @@ impl Head {
             return Ok(());
         }
 
-        // The running count stays valid only for a new entry of a consistent head. Before that, an entry may repeat what the scan
-        // has read; and the effects of a repair have no entry of their own.
+        // The running count of documents stays valid only for a new entry of a consistent head. Before that, an entry may repeat
+        // what the scan has read; and the effects of a repair have no entry of their own.
         let is_exact = self.consistent_from.is_some_and(|from| at > from) && at > self.applied;
-        let amount = |collection: &Collection| if is_exact { collection.amount() } else { None };
+        let amount_before = |collection: &Collection| if is_exact { collection.amount() } else { None };
 
         match effect {
             Effect::Put {
@@ -103,14 +103,14 @@ impl Head {
                     // A document that the source removed without logging may still be here. An insert must not inherit
                     // its place.
                     let is_new = is_new || (inserted && !collection.untrimmed_states.is_empty());
-                    let running =
-                        amount(collection).map(|before| if inserted { before.plus(doc.len()) } else { before });
+                    let amount_after =
+                        amount_before(collection).map(|before| if inserted { before.plus(doc.len()) } else { before });
                     let record = Record::Document {
                         doc,
                         place: if is_new { place.fresh() } else { place },
                     };
 
-                    let grown = collection.put(key.0, record, running)?;
+                    let grown = collection.put(key.0, record, amount_after)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                     if inserted {
                         self.live.count(collection, true);
@@ -133,12 +133,12 @@ impl Head {
                         CappedOrder::None
                     };
                     // An upsert may or may not add a document.
-                    let running = if change.upsert.is_some() {
+                    let amount_after = if change.upsert.is_some() {
                         None
                     } else {
-                        amount(collection)
+                        amount_before(collection)
                     };
-                    let grown = collection.put(key.0, Record::Changes(vec![change]), running)?;
+                    let grown = collection.put(key.0, Record::Changes(vec![change]), amount_after)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                 } else {
                     self.unknown.record(uuid, &named, at);
@@ -150,7 +150,8 @@ impl Head {
                 key,
             } => {
                 if let Some(collection) = self.collections.get_mut(&uuid) {
-                    let grown = collection.put(key.0, Record::Deleted, amount(collection).map(Amount::minus_one))?;
+                    let grown =
+                        collection.put(key.0, Record::Deleted, amount_before(collection).map(Amount::minus_one))?;
                     self.memory = self.memory.saturating_add_signed(grown);
                     self.live.count(collection, false);
                 } else {
@@ -266,6 +267,7 @@ impl Head {
         Ok(())
     }
 
+    /// Applies an effect that creates a collection or changes its definition. `apply_effect` handles all others.
     fn apply_definition(&mut self, effect: Effect) -> Result<(), DiffError> {
         match effect {
             Effect::Create {

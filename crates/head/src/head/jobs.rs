@@ -1,4 +1,13 @@
 //! Handing out jobs and taking back their results: flush, compaction, image.
+//!
+//! A job takes a copy of what it needs, and runs while the head applies entries and takes the results of other jobs. So each
+//! `finish_…` first checks that the collection has the same generation, and still has the table or layers that the job replaces:
+//!
+//! ```text
+//! the job merges a and b:     [bottom][a][b]
+//! a flush ends meanwhile:     [bottom][a][b][c]
+//! after `finish_compaction`:  [bottom][a + b][c]
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +45,7 @@ impl Head {
             let Some(collection) = self.collections.get_mut(&flushed.collection) else {
                 continue;
             };
+            // A table may have been handed out twice. It becomes a layer once, and only in the order of freezing.
             let is_oldest = collection
                 .frozen
                 .first()
@@ -55,6 +65,7 @@ impl Head {
 
     /// Compactions that can run beside these. Only one batch at a time may have full compactions, so that the others stay short.
     pub fn plan_compaction_beside<'a>(&self, running: impl Iterator<Item = &'a CompactionJob>) -> Vec<CompactionJob> {
+        // For each collection with a running job, how many of its lowest layers are taken.
         let mut reserved = BTreeMap::new();
         let mut has_full_job = false;
         for job in running {
@@ -122,10 +133,12 @@ impl Head {
                 .windows(before.len())
                 .rposition(|layers| layers == before)
         };
+        // Layers that were merged as changes must not replace the bottom.
         let Some(at) = found.filter(|at| has_bottom || *at > 0) else {
             return Vec::new();
         };
 
+        // Remember what the job has found, so that the next plan does not repeat it in vain. `Surveyed` explains the fields.
         let surveyed = &mut collection.surveyed;
         surveyed.costly_bytes = costly_bytes.unwrap_or(surveyed.costly_bytes);
         if is_stuck {
@@ -138,6 +151,7 @@ impl Head {
             surveyed.layers = at + before.len();
             return Vec::new();
         };
+        // The stack stays open to a survey if this job did not consider a full compaction, or has completed one.
         let needs_survey = costly_bytes.is_none() || (has_bottom && stack_is_settled(&after));
         surveyed.layers = if needs_survey { 0 } else { at + after.len() };
         collection.layers.splice(at..at + before.len(), after);

@@ -111,22 +111,22 @@ impl Head {
 
     /// Deletes the documents that the source had evicted before it began to log evictions, as the saved states show.
     async fn trim_by_saved_states(&mut self) -> Result<(), HeadError> {
-        let held = self
+        let untrimmed = self
             .collections()
             .filter(|collection| !collection.untrimmed_states.is_empty() && !collection.is_partial());
-        for uuid in held.map(|collection| collection.uuid()).collect::<Vec<_>>() {
+        for uuid in untrimmed.map(|collection| collection.uuid()).collect::<Vec<_>>() {
             let collection = self.readable(uuid)?;
             let mut gone = Places::new();
-            for held in &collection.untrimmed_states {
-                let more = default_if_lost(evicted_documents(&self.blocks, held, &gone).await)?;
+            for saved_state in &collection.untrimmed_states {
+                let more = default_if_lost(evicted_documents(&self.blocks, saved_state, &gone).await)?;
                 gone.extend(more);
             }
 
             // A document with the same key that was inserted later has another place, and stays.
             let present = default_if_lost(places(&self.blocks, collection).await)?;
-            let keys = present.into_iter().map(|(place, _, key)| (place, key));
-            let keys: Vec<_> = keys.filter(|found| gone.contains(found)).collect();
-            self.delete(uuid, keys.into_iter().map(|(_, key)| key))?;
+            let present = present.into_iter().map(|(place, _, key)| (place, key));
+            let evicted: Vec<_> = present.filter(|document| gone.contains(document)).collect();
+            self.delete(uuid, evicted.into_iter().map(|(_, key)| key))?;
             if let Some(collection) = self.collections.get_mut(&uuid) {
                 collection.untrimmed_states.clear();
             }

@@ -1,4 +1,15 @@
 //! Reading a tree in order; only the subtrees that the caller asks for are read.
+//!
+//! Before a subtree, the caller chooses between [`Cursor::skip`], which reads nothing, and [`Cursor::open`], which reads one
+//! block. The cursor keeps the *path* of open nodes, each with the index of its next item:
+//!
+//! ```text
+//! before leaf B:    [A ^B C]
+//! after `open`:     [A B ^C] [^b1 b2]     the parent has moved past B already
+//! after two skips:  [A B ^C]              a finished node leaves the path
+//! ```
+//!
+//! So the deepest node of the path always has a next item, and an empty path is the end. Leaves have level 0.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,6 +71,7 @@ pub struct Hole {
     pub records: u64,
 }
 
+/// A node of the path. `at` is the index of its next record or child.
 enum Open {
     Leaf { leaf: Leaf, at: usize },
     Interior { node: Interior, at: usize },
@@ -121,9 +133,10 @@ impl Cursor {
 
         // The key before the hole ends the nearest left sibling on the path. In the deepest node that is child `at - 1`. The
         // nodes above have already moved past their open child, so there it is `at - 2`.
-        let before = |(above, open): (usize, &Open)| match open {
-            Open::Interior { node, at } => Some(node.children[at.checked_sub(1 + above.min(1))?].last.clone()),
-            Open::Leaf { .. } => None,
+        let before = |(height, open): (usize, &Open)| {
+            let Open::Interior { node, at } = open else { return None };
+            let steps_back = if height == 0 { 1 } else { 2 };
+            Some(node.children[at.checked_sub(steps_back)?].last.clone())
         };
         Some(Hole {
             block: entry.id,
@@ -201,6 +214,7 @@ impl Cursor {
             });
         }
 
+        // The later siblings of `node`, in which reading ahead continues. `None` if the block is the root.
         let parents = match self.path.iter().nth_back(1) {
             Some(Open::Interior { node, at }) => Some(&node.children[*at..]),
             _ => None,
@@ -256,6 +270,7 @@ impl Cursor {
         children.unwrap_or_default()
     }
 
+    /// Decodes the block of the next subtree, moves its parent past it, and adds it to the path.
     fn enter(&mut self, level: u8, id: BlockId, raw: Bytes) -> Result<(), HeadError> {
         let decoded = Node::decode(raw, level).map_err(|error| HeadError::Node { id, fault: error })?;
         if let Some(Open::Interior { at, .. }) = self.path.last_mut() {
@@ -318,6 +333,7 @@ impl Cursor {
         }
     }
 
+    /// Removes nodes from the end of the path until one has a next item.
     fn pop_finished(&mut self) {
         while self.path.last().is_some_and(|open| match open {
             Open::Leaf { leaf, at } => *at >= leaf.len(),

@@ -49,8 +49,9 @@ pub(super) struct ReadAhead {
     /// The next leaves. The first `requested` are those of `arrived`, then those of `batches`.
     known: Leaves,
     requested: usize,
+    /// What is left of the last batch that was awaited. `None` stands for a leaf that it could not read.
     arrived: VecDeque<Option<Bytes>>,
-    /// Each with the number of its leaves.
+    /// The running reads, each with the number of its leaves.
     batches: VecDeque<(usize, Reading)>,
     /// The parents after the open one whose children are in `known`; without bytes if one could not be read.
     parents: VecDeque<(BlockId, Option<Bytes>)>,
@@ -63,8 +64,10 @@ fn window(consumed: u64, max_window: u64) -> u64 {
 }
 
 /// How many leaves the next batch has, if the first `requested` are requested; `None` while the window has no room for one.
+/// It is 0 if there is room, but all known leaves are requested.
 fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
     let size = (window / BATCHES).max(limits::LEAF_MAX_BYTES as u64);
+    // The first leaf is about to be consumed, and does not count.
     let ahead: u64 = known.range(..requested).skip(1).map(|(_, bytes)| bytes).sum();
     if ahead + size > window {
         return None;
@@ -116,6 +119,7 @@ impl ReadAhead {
         parents: &[Entry],
     ) -> Result<Bytes, StoreError> {
         let id = leaves[0].id;
+        // The cursor may have skipped leaves. It is still on course if it wants a requested one, or the first after those.
         let mut near = self.known.iter().take(self.requested + 1);
         let skipped = match near.position(|(known, _)| *known == id) {
             Some(skipped) => skipped,
@@ -163,6 +167,7 @@ impl ReadAhead {
                 && self.parents.len() < parents.len()
                 && self.parents.iter().all(|(_, raw)| raw.is_some())
             {
+                // All known leaves are requested, another parent follows, and none before it has failed to be read.
                 self.list_children(blocks, &parents[self.parents.len()..]).await;
             } else {
                 return;

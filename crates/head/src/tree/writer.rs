@@ -1,4 +1,11 @@
 //! Writing a tree from its records in order.
+//!
+//! The content decides where a node ends ([`boundary`]), so the same records give the same blocks. A finished node becomes a
+//! child of the unfinished node above it, which may then end too.
+//!
+//! A subtree is *sealed* if its last node on every level ended by its own content, and not because the tree ended or a large
+//! record followed. Such a subtree ends at the same key whatever follows it. So it can be taken over unread if the writer is at a
+//! boundary too: if no node is unfinished on its level or below.
 
 use std::sync::Arc;
 
@@ -22,6 +29,7 @@ pub struct TreeWriter {
     last: Option<Vec<u8>>,
 }
 
+/// A node that is being filled, with the totals of all records below it.
 struct Unfinished {
     node: NodeBuffer,
     records: u64,
@@ -30,6 +38,15 @@ struct Unfinished {
     last: Bytes,
     /// Whether the newest child is sealed. Not used in a leaf.
     last_sealed: bool,
+}
+
+/// Why a node ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// Its own content makes a boundary.
+    ByContent,
+    /// The tree ends, or a record follows that needs a leaf of its own.
+    Forced,
 }
 
 impl Unfinished {
@@ -63,7 +80,7 @@ impl TreeWriter {
         }
 
         if boundary::is_always_boundary(len) && !self.levels[0].node.is_empty() {
-            self.finish_node(0, false).await?;
+            self.finish_node(0, Ending::Forced).await?;
         }
 
         self.advance_to(key)?;
@@ -73,7 +90,11 @@ impl TreeWriter {
         leaf.bytes += value.len() as u64;
 
         let ends = boundary::leaf_ends(leaf.node.size(), key, len);
-        if ends { self.finish_node(0, true).await } else { Ok(()) }
+        if ends {
+            self.finish_node(0, Ending::ByContent).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Takes over a subtree of this level without reading it. Returns `false` if writing its records would give other
@@ -90,7 +111,7 @@ impl TreeWriter {
     pub(crate) async fn append(&mut self, level: u8, entry: Entry) -> Result<(), HeadError> {
         self.advance_to(&entry.last)?;
         if self.push_child(level as usize, entry) {
-            self.finish_node(level as usize + 1, true).await?;
+            self.finish_node(level as usize + 1, Ending::ByContent).await?;
         }
         Ok(())
     }
@@ -107,6 +128,7 @@ impl TreeWriter {
 
     /// Ends the tree. `None` if it has no records.
     pub async fn finish(mut self) -> Result<Option<Root>, HeadError> {
+        // Finish the nodes from the leaf up, until the top level has a single child.
         let mut level = 0;
         loop {
             let is_top = level + 1 == self.levels.len();
@@ -115,7 +137,7 @@ impl TreeWriter {
                 break;
             }
             if !unfinished.node.is_empty() {
-                self.finish_node(level, false).await?;
+                self.finish_node(level, Ending::Forced).await?;
             } else if is_top {
                 return Ok(None);
             }
@@ -149,8 +171,8 @@ impl TreeWriter {
 
     /// Writes the unfinished node of a level and adds it to the level above, and so on as long as that ends a node
     /// there too.
-    async fn finish_node(&mut self, mut level: usize, ended_itself: bool) -> Result<(), HeadError> {
-        let mut sealed = ended_itself;
+    async fn finish_node(&mut self, mut level: usize, ending: Ending) -> Result<(), HeadError> {
+        let mut sealed = ending == Ending::ByContent;
         loop {
             let done = std::mem::replace(&mut self.levels[level], Unfinished::new(level));
             sealed &= done.last_sealed;
@@ -169,6 +191,7 @@ impl TreeWriter {
             if !self.push_child(level, entry) {
                 return Ok(());
             }
+            // The parent has ended by its content.
             level += 1;
             sealed = true;
         }
