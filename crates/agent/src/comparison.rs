@@ -1,4 +1,9 @@
 //! Reads documents and definitions at the source, so that the service can compare them with its backup.
+//!
+//! 1. The reply to a poll brings an *order*, which names what to read. One is open at a time, and a new one cancels the old.
+//! 2. [`Comparisons::carry_out`] reads it, beside the poll. Definitions, documents and fingerprints go to the service in frames.
+//! 3. The next poll has the *report*: a digest of the documents, and `until`, the last position of the oplog that they may
+//!    reflect. That can be later than the order's position, since the source keeps changing.
 
 use std::convert::Infallible;
 
@@ -93,7 +98,7 @@ enum ComparisonError {
 impl From<StreamError> for ComparisonError {
     fn from(error: StreamError) -> Self {
         ComparisonError::Stream(match error {
-            StreamError::Reopen(why) => why,
+            StreamError::Reopen(reason) => reason,
             StreamError::Fault(problem) => problem.to_string(),
         })
     }
@@ -108,7 +113,7 @@ async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
 }
 
 async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, ComparisonError> {
-    let (node, newest) = match order.member {
+    let (member, newest) = match order.member {
         ComparedMember::Secondary => ctx.source.reader_at(order.at, None).await?,
         ComparedMember::Primary => {
             let (primary, _) = ctx.source.primary().await?;
@@ -120,7 +125,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
     let mut answer = Answer {
         ctx,
         number: order.number,
-        node,
+        member,
         slicer: Slicer::new(ctx.settings.slice_bytes, limits::SYNC_SLICE_MAX_BYTES),
         digest: ContentDigest::default(),
     };
@@ -153,18 +158,19 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
 /// The answer to one order. Each read returns the last position that can have had an effect on it.
 struct Answer<'a> {
     ctx: &'a StreamContext,
+    /// The number of the order.
     number: u64,
-    node: Member,
+    member: Member,
     slicer: Slicer,
     digest: ContentDigest,
 }
 
 impl Answer<'_> {
     async fn definitions(&mut self) -> Result<Ts, ComparisonError> {
-        let before = self.node.newest(ReadConcern::Local).await?;
+        let before = self.member.newest(ReadConcern::Local).await?;
         let version = &self.ctx.server_version;
-        for found in listing::list(&self.node, self.ctx).await?.collections.into_values() {
-            let Some(indexes) = listing::indexes(&self.node, &found, version).await? else {
+        for found in listing::list(&self.member, self.ctx).await?.collections.into_values() {
+            let Some(indexes) = listing::indexes(&self.member, &found, version).await? else {
                 continue;
             };
             let meta = CollectionMeta {
@@ -182,8 +188,8 @@ impl Answer<'_> {
     }
 
     async fn views(&mut self, read: &DocumentsRead) -> Result<Ts, ComparisonError> {
-        let before = self.node.newest(ReadConcern::Local).await?;
-        let listing = listing::list_databases(&self.node, vec![read.db.clone()], &self.ctx.server_version).await?;
+        let before = self.member.newest(ReadConcern::Local).await?;
+        let listing = listing::list_databases(&self.member, vec![read.db.clone()], &self.ctx.server_version).await?;
         for view in listing.views.into_values().flatten() {
             self.add(read, view.as_bytes()).await?;
         }
@@ -192,9 +198,9 @@ impl Answer<'_> {
 
     /// A listing shows changes before a majority has them, so the newest entry counts, and must not be rolled back.
     async fn end_of_listing(&self, before: Optime) -> Result<Ts, ComparisonError> {
-        let after = self.node.newest(ReadConcern::Local).await?;
-        begin::confirm_no_rollback(&self.node, before).await?;
-        if before.term != after.term || !self.node.has(after).await? {
+        let after = self.member.newest(ReadConcern::Local).await?;
+        begin::confirm_no_rollback(&self.member, before).await?;
+        if before.term != after.term || !self.member.has(after).await? {
             return Err(ComparisonError::Stream(
                 "the source elected a primary meanwhile".to_owned(),
             ));
@@ -202,6 +208,7 @@ impl Answer<'_> {
         Ok(after.ts)
     }
 
+    /// Reads the documents as of the cluster time `at`, or else the present ones.
     async fn documents(&mut self, read: &DocumentsRead, at: Option<Ts>) -> Result<Ts, ComparisonError> {
         self.digest = ContentDigest::default();
         let mut asked_at = Instant::now();
@@ -212,7 +219,7 @@ impl Answer<'_> {
             command.append(cstr!("$_resumeAfter"), token);
         }
 
-        let mut batches = self.node.stored_batches(&read.db, command, version).await?;
+        let mut batches = self.member.stored_batches(&read.db, command, version).await?;
         let is_page = matches!(read.wanted, Wanted::Page { .. });
         let mut total = 0;
         while !(is_page && is_page_full(self.digest.documents, total))
@@ -234,7 +241,7 @@ impl Answer<'_> {
 
         match at {
             Some(at) => Ok(at),
-            None => Ok(self.node.newest(ReadConcern::Majority).await?.ts),
+            None => Ok(self.member.newest(ReadConcern::Majority).await?.ts),
         }
     }
 
@@ -254,7 +261,7 @@ impl Answer<'_> {
         command.append(cstr!("projection"), rawdoc! { "_id": 1 });
         command.append(cstr!("showRecordId"), true);
 
-        let Some(batch) = self.node.batches(&read.db, command, None).await?.next().await? else {
+        let Some(batch) = self.member.batches(&read.db, command, None).await?.next().await? else {
             return Ok(None);
         };
         let Some(found) = batch.documents()?.next().transpose()? else {
@@ -265,6 +272,7 @@ impl Answer<'_> {
         ))
     }
 
+    /// Adds a document to the digest, and sends as much of it as the order wants.
     async fn add(&mut self, read: &DocumentsRead, document: &[u8]) -> Result<(), ComparisonError> {
         let fingerprint = read.layout.fingerprint(document);
         self.digest.add(fingerprint);
@@ -278,6 +286,7 @@ impl Answer<'_> {
         }
     }
 
+    /// Adds a document to the open frame, and sends the frames that are full.
     async fn push(&mut self, document: &[u8]) -> Result<(), ComparisonError> {
         let closed = [self.slicer.close_if_full(document.len()), self.slicer.add(document)];
         for slice in closed.into_iter().flatten() {
@@ -288,15 +297,10 @@ impl Answer<'_> {
 
     /// Sends a frame. The service uses only the order's number from its header: the poll's report has the position and the end.
     async fn send(&self, slice: ClosedSlice) -> Result<(), ComparisonError> {
-        Ok(documents::send(
-            self.ctx,
-            self.number,
-            CollectionUuid([0; 16]),
-            Optime::ZERO,
-            slice,
-            true,
-        )
-        .await?)
+        let no_collection = CollectionUuid([0; 16]);
+        let has_more = true;
+        documents::send(self.ctx, self.number, no_collection, Optime::ZERO, slice, has_more).await?;
+        Ok(())
     }
 }
 

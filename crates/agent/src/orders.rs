@@ -175,10 +175,11 @@ impl RunningStream {
 /// What is sent with every request for orders: the problems of streams whose replica set is not known yet, the members of
 /// sharded clusters, and the results of trials.
 #[derive(Clone, Debug, Default)]
-pub struct AgentReports(Arc<Mutex<ReportedState>>);
+pub struct AgentReports(Arc<Mutex<SharedState>>);
 
+/// What the main loop shares with the streams and trials.
 #[derive(Debug, Default)]
-struct ReportedState {
+struct SharedState {
     problems: BTreeMap<StreamKey, StreamProblem>,
     clusters: BTreeMap<DeploymentName, ClusterReport>,
     trial_results: BTreeMap<u64, SourceTried>,
@@ -187,26 +188,26 @@ struct ReportedState {
 }
 
 impl AgentReports {
-    fn change<T>(&self, with: impl FnOnce(&mut ReportedState) -> T) -> T {
+    fn with_state<T>(&self, with: impl FnOnce(&mut SharedState) -> T) -> T {
         with(&mut self.0.lock())
     }
 
     /// Sets or clears the problem of a stream.
     pub fn set_problem(&self, order: &StreamOrder, problem: Option<StreamProblem>) {
-        self.change(|reported| match problem {
-            Some(problem) => reported.problems.insert(order.key(), problem),
-            None => reported.problems.remove(&order.key()),
+        self.with_state(|state| match problem {
+            Some(problem) => state.problems.insert(order.key(), problem),
+            None => state.problems.remove(&order.key()),
         });
     }
 
     /// Sets which members a cluster has.
-    pub fn cluster(&self, report: ClusterReport) {
-        self.change(|reported| reported.clusters.insert(report.deployment.clone(), report));
+    pub fn set_cluster(&self, report: ClusterReport) {
+        self.with_state(|state| state.clusters.insert(report.deployment.clone(), report));
     }
 
     /// The connection string of a stream with the members that were last seen, if those are known.
     pub(crate) fn uri_of_seeds(&self, order: &StreamOrder) -> Option<String> {
-        let seeds = self.change(|reported| reported.seeds.get(&order.deployment).cloned())?;
+        let seeds = self.with_state(|state| state.seeds.get(&order.deployment).cloned())?;
         // The hosts of a shard come from its cluster.
         if order.member.is_some() || is_direct(&order.uri) {
             return None;
@@ -223,7 +224,7 @@ impl AgentReports {
     /// Withdraws the members, if they were found through this order.
     pub fn clear_cluster(&self, order: &StreamOrder) {
         if order.member.is_none() {
-            self.change(|reported| reported.clusters.remove(&order.deployment));
+            self.with_state(|state| state.clusters.remove(&order.deployment));
         }
     }
 
@@ -232,20 +233,20 @@ impl AgentReports {
             deployment: deployment.clone(),
             fault: problem.clone(),
         };
-        self.change(|reported| reported.problems.iter().map(to_report).collect())
+        self.with_state(|state| state.problems.iter().map(to_report).collect())
     }
 
     /// Adds the result of trying a connection string.
     fn add_trial_result(&self, result: SourceTried) {
-        self.change(|reported| reported.trial_results.insert(result.trial, result));
+        self.with_state(|state| state.trial_results.insert(result.trial, result));
     }
 
     fn trial_results(&self) -> Vec<SourceTried> {
-        self.change(|reported| reported.trial_results.values().cloned().collect())
+        self.with_state(|state| state.trial_results.values().cloned().collect())
     }
 
     fn clusters(&self) -> Vec<ClusterReport> {
-        self.change(|reported| reported.clusters.values().cloned().collect())
+        self.with_state(|state| state.clusters.values().cloned().collect())
     }
 }
 
@@ -324,8 +325,9 @@ async fn follow_orders(
             Err(error) => tracing::error!("the service rejects this agent's request for orders: {}", error.message),
         }
 
-        if is_key_accepted && streams.is_empty() && !is_idle {
-            // The agent has just become idle, and begins to wait.
+        let has_become_idle = !is_idle && is_key_accepted && streams.is_empty();
+        if has_become_idle {
+            // The next request waits at the service, so no pause is needed here.
             continue;
         }
         // The time that the service was allowed to hold the request counts towards the pause.
@@ -367,7 +369,7 @@ fn apply_orders(
     start: impl Fn(StreamOrder) -> Task<Infallible>,
 ) {
     let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
-    reports.change(|reported| reported.seeds = orders.iter().filter_map(seeds).collect());
+    reports.with_state(|state| state.seeds = orders.iter().filter_map(seeds).collect());
 
     let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
     for order in prune_streams(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
@@ -388,7 +390,7 @@ fn prune_trials(
         let has_panicked = matches!(task.now_or_never(), Some(Err(TaskEnded::Panicked(_))));
         is_wanted(trial) && !has_panicked
     });
-    reports.change(|reported| reported.trial_results.retain(|trial, _| is_wanted(trial)));
+    reports.with_state(|state| state.trial_results.retain(|trial, _| is_wanted(trial)));
 
     wanted
         .into_iter()

@@ -1,4 +1,15 @@
 //! The poll: reports the state of the stream and answers requests for single documents.
+//!
+//! The service never calls an agent, so its requests come in the reply to a poll:
+//!
+//! | field of the reply | asks to | the answer goes |
+//! |---|---|---|
+//! | `fetch` | read documents by their ids | in frames, at once |
+//! | `compare` | read for a check (`comparison.rs`) | in frames, and in a later poll |
+//! | `balancer` | control the balancer of a sharded cluster | in the next poll |
+//! | `noop` | write a no-op entry for a checkpoint | in the next poll |
+//! | `sessions` | tell whether the source has these sessions | in the next poll |
+//! | `look` | *probe* for the newest confirmed write (`position.rs`) | in the next poll |
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -60,9 +71,10 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
 
-        let compares = reply.compare.as_ref().is_some_and(|order| !order.is_routine());
-        let reads = !reply.fetch.is_empty() || compares || reply.look.is_some() || !reply.sessions.is_empty();
-        if reads || reply.balancer.is_some() || reply.noop.is_some() {
+        let has_urgent_comparison = reply.compare.as_ref().is_some_and(|order| !order.is_routine());
+        let wants_reads =
+            !reply.fetch.is_empty() || has_urgent_comparison || reply.look.is_some() || !reply.sessions.is_empty();
+        if wants_reads || reply.balancer.is_some() || reply.noop.is_some() {
             ctx.status.hurry();
         }
         ctx.status.allow(reply.batching);
@@ -100,7 +112,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
 
         for id in reply.sessions {
-            let found = async { ctx.source.primary_or_only_member().await?.0.has_session(&id).await }.await;
+            let found = has_session(ctx, &id).await;
             sessions.insert(id, found.ok());
         }
         if let Some(order) = reply.look {
@@ -114,8 +126,14 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
 
         // A comparison waits for its report, so that ends the pause.
-        was_idle_during_pause = tokio::time::timeout(pause, comparisons.ended()).await.is_err() && is_idle;
+        let has_paused_fully = tokio::time::timeout(pause, comparisons.ended()).await.is_err();
+        was_idle_during_pause = is_idle && has_paused_fully;
     }
+}
+
+async fn has_session(ctx: &StreamContext, id: &str) -> Result<bool, SourceError> {
+    let (member, _) = ctx.source.primary_or_only_member().await?;
+    member.has_session(id).await
 }
 
 /// The present state of the stream, with the answers to the service's last questions.
@@ -179,13 +197,13 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
 /// Reads the documents of one request and sends them, in as many frames as they need.
 async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<(), StreamError> {
     // The head may be ahead of a lagging server. Documents that this server does not have yet must not count as missing.
-    let (node, _) = ctx.source.caught_up_reader(ctx.status.floor(), None).await?;
-    let before = node.newest(ReadConcern::Local).await?;
-    let rest = match listing::database_of(&node, request.collection).await? {
-        Some(db) => match send_at_position_or_now(ctx, &node, &db, &mut request).await {
+    let (member, _) = ctx.source.caught_up_reader(ctx.status.floor(), None).await?;
+    let before = member.newest(ReadConcern::Local).await?;
+    let rest = match listing::database_of(&member, request.collection).await? {
+        Some(db) => match send_at_position_or_now(ctx, &member, &db, &mut request).await {
             Ok(rest) => rest,
             Err(FetchError::Gone) => None,
-            Err(FetchError::End(error)) => return Err(error),
+            Err(FetchError::Retry(error)) => return Err(error),
         },
         None => None,
     };
@@ -194,10 +212,10 @@ async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<
         // The answer gets the present position, so that the head applies the oplog up to the drop.
         request.at = None;
         // A server shows a drop before a majority has committed it, so it may be rolled back.
-        begin::confirm_no_rollback(&node, before).await?;
+        begin::confirm_no_rollback(&member, before).await?;
         tracing::info!(collection = %request.collection, "the service requested documents of a collection that no longer exists");
     }
-    send_frame(ctx, &node, &request, rest.unwrap_or_default(), false).await
+    send_frame(ctx, &member, &request, rest.unwrap_or_default(), false).await
 }
 
 /// Why the documents of a request could not be read.
@@ -205,7 +223,7 @@ enum FetchError {
     /// Their collection was dropped.
     Gone,
     /// The request must be tried again.
-    End(StreamError),
+    Retry(StreamError),
 }
 
 impl From<SourceError> for FetchError {
@@ -214,7 +232,7 @@ impl From<SourceError> for FetchError {
         if error.is_dropped() {
             FetchError::Gone
         } else {
-            FetchError::End(error.into())
+            FetchError::Retry(error.into())
         }
     }
 }
@@ -222,31 +240,32 @@ impl From<SourceError> for FetchError {
 /// Reads the present documents if the source no longer has the requested position, or has no snapshot reads of the collection.
 async fn send_at_position_or_now(
     ctx: &StreamContext,
-    node: &Member,
+    member: &Member,
     db: &str,
     request: &mut FetchRequest,
 ) -> Result<Option<ClosedSlice>, FetchError> {
     if request.at.is_some() {
-        if let Ok(rest) = send_full_frames(ctx, node, db, request).await {
+        if let Ok(rest) = send_full_frames(ctx, member, db, request).await {
             return Ok(rest);
         }
         request.at = None;
     }
-    send_full_frames(ctx, node, db, request).await
+    send_full_frames(ctx, member, db, request).await
 }
 
 /// Sends frames as they fill, and returns the rest for the last one.
 async fn send_full_frames(
     ctx: &StreamContext,
-    node: &Member,
+    member: &Member,
     db: &str,
     request: &FetchRequest,
 ) -> Result<Option<ClosedSlice>, FetchError> {
-    let malformed = |reason| FetchError::End(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
+    let malformed = |reason| FetchError::Retry(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
     let command = find(request).map_err(malformed)?;
-    let mut batches = match node.stored_batches(db, command, &ctx.server_version).await {
+    let mut batches = match member.stored_batches(db, command, &ctx.server_version).await {
+        // For the servers' own collections, a lack of privileges is no error: the answer is empty.
         Err(error) if error.is_unauthorized() => {
-            let listing = listing::list_databases(node, vec![db.to_owned()], &ctx.server_version).await?;
+            let listing = listing::list_databases(member, vec![db.to_owned()], &ctx.server_version).await?;
             return match listing.collections.get(&request.collection) {
                 Some(found) if found.namespace.is_private_to_servers() || found.namespace == Namespace::versions() => {
                     Ok(Some(ClosedSlice::default()))
@@ -266,25 +285,26 @@ async fn send_full_frames(
                 .into_iter()
                 .chain(slicer.add(document))
             {
-                send_frame(ctx, node, request, full, true)
+                send_frame(ctx, member, request, full, true)
                     .await
-                    .map_err(FetchError::End)?;
+                    .map_err(FetchError::Retry)?;
             }
         }
     }
     Ok(slicer.close())
 }
 
+/// Sends documents with the position at which they were read. `more` says that another frame follows.
 async fn send_frame(
     ctx: &StreamContext,
-    node: &Member,
+    member: &Member,
     request: &FetchRequest,
     slice: ClosedSlice,
     more: bool,
 ) -> Result<(), StreamError> {
     let observed = match request.at {
         Some(at) => at,
-        None => node.newest(ReadConcern::Majority).await?,
+        None => member.newest(ReadConcern::Majority).await?,
     };
     documents::send(ctx, request.request, request.collection, observed, slice, more).await
 }

@@ -64,8 +64,8 @@ impl PrimaryHeartbeat {
         })
     }
 
-    async fn ask(node: &Member) -> Option<PrimaryHeartbeat> {
-        let status = timeout(SOURCE_WITHIN, node.command("admin", doc! { "replSetGetStatus": 1 })).await;
+    async fn ask(member: &Member) -> Option<PrimaryHeartbeat> {
+        let status = timeout(SOURCE_WITHIN, member.command("admin", doc! { "replSetGetStatus": 1 })).await;
         PrimaryHeartbeat::of(&status.ok()?.ok()?)
     }
 }
@@ -78,12 +78,12 @@ pub(crate) async fn record(ctx: &StreamContext) {
         found @ Ok(Ok(_)) => found,
         _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
     };
-    let Ok(Ok((node, hello))) = answer else { return };
+    let Ok(Ok((member, hello))) = answer else { return };
 
     let now_ms = ctx.host.clock.now_ms();
     let is_direct = ctx.source.is_direct();
     let heartbeat = if is_direct && !hello.primary {
-        PrimaryHeartbeat::ask(&node).await
+        PrimaryHeartbeat::ask(&member).await
     } else {
         None
     };
@@ -103,7 +103,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
             .max(hello.newest)
             .max(heartbeat.as_ref().map(|heard| heard.newest));
         state.heard_committed = state.heard_committed.max(heartbeat.map(|heard| heard.committed));
-        state.only_secondary = (is_direct && !hello.primary).then(|| node.address().to_owned());
+        state.only_secondary = (is_direct && !hello.primary).then(|| member.address().to_owned());
         if hello.primary && !is_direct {
             state.members.clone_from(&hello.members);
             state.members.sort();
@@ -143,7 +143,7 @@ pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult
 
 /// A position at or after every write that a majority had confirmed before this call.
 async fn newest_confirmed(ctx: &StreamContext) -> Option<Ts> {
-    let (node, hello) = ctx.source.primary_or_only_member().await.ok()?;
+    let (member, hello) = ctx.source.primary_or_only_member().await.ok()?;
     if hello.primary {
         // A new primary knows the commit point only once a majority has an entry of its own term.
         let term = hello.newest?.term;
@@ -154,10 +154,10 @@ async fn newest_confirmed(ctx: &StreamContext) -> Option<Ts> {
     }
 
     // A secondary must wait for a heartbeat that the primary sent after this call began.
-    let began_ms = PrimaryHeartbeat::ask(&node).await?.now_ms + PROBE_PAUSE.as_millis() as i64;
+    let began_ms = PrimaryHeartbeat::ask(&member).await?.now_ms + PROBE_PAUSE.as_millis() as i64;
     loop {
         sleep(PROBE_PAUSE).await;
-        let heard = PrimaryHeartbeat::ask(&node).await?;
+        let heard = PrimaryHeartbeat::ask(&member).await?;
         if heard.heard_ms > began_ms {
             return Some(heard.newest.ts);
         }

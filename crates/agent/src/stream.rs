@@ -1,6 +1,13 @@
 //! The stream of one deployment: connect, check the source, ask the service how far the backup is, then tail, scan and
 //! poll until an error ends that. Then it starts again from the beginning. Everything can be aborted and resumed at any
 //! time.
+//!
+//! One round is `Stream::open_stream`, and it ends in one of three ways:
+//!
+//! - It has begun an initial sync. The next round starts at once, and is told by the service what to scan and where to tail.
+//! - [`StreamError::Reopen`]: something has changed or was interrupted. The next round starts after a pause.
+//! - [`StreamError::Fault`]: a *problem*, which users should see. It is reported first: in polls if the stream was ever open, and
+//!   otherwise with the agent's requests for orders.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -50,7 +57,7 @@ pub async fn run(
         reports,
         budget,
         order,
-        known: None,
+        opened_as: None,
         prefers_seeds: false,
         rejected_since: None,
         stalls: Stalls::default(),
@@ -109,11 +116,12 @@ struct Stream {
     budget: Arc<Budget>,
     order: StreamOrder,
     /// The replica set and incarnation for which problems are reported, once the stream was opened.
-    known: Option<(ReplicaSetId, Incarnation)>,
-    /// Whether the source was last found by its seeds, and not by the connection string.
+    opened_as: Option<(ReplicaSetId, Incarnation)>,
+    /// Whether the source was last found by its seeds (its last known members), and not by the connection string.
     prefers_seeds: bool,
     /// Since when the service rejects every attempt to open the stream.
     rejected_since: Option<tokio::time::Instant>,
+    /// This and `peer_wait` belong to the scan and the tail. They are kept here so that they outlast a round.
     stalls: Stalls,
     peer_wait: PeerWait,
 }
@@ -151,8 +159,8 @@ impl Stream {
         access::require_oplog(&node).await?;
         let heard_at = tokio::time::Instant::now();
         let (request, reply) = self.open(&set, &node).await?;
-        let previous = self.known.replace((set.clone(), reply.incarnation));
-        if previous != self.known || reply.sync.is_none() {
+        let previous = self.opened_as.replace((set.clone(), reply.incarnation));
+        if previous != self.opened_as || reply.sync.is_none() {
             self.stalls.clear();
         }
         self.reports.set_problem(&self.order, None);
@@ -163,6 +171,7 @@ impl Stream {
             may_leave_out: level.has(Feature::UnreadableAccounts) && self.order.member.is_none(),
         };
         let access = Access::of(&node, demand).await?;
+        // A login that lacks a privilege may continue an existing tail, but not begin a backup.
         if let (Some(lack), None) = (&access.lack, &reply.tail) {
             return Err(StreamError::Fault(lack.clone()));
         }
@@ -284,7 +293,7 @@ impl Stream {
         Ok((request, reply))
     }
 
-    /// Reports a rejection that lasts, since no daemon remembers it.
+    /// Reports a rejection that lasts, since no daemon remembers it. `None`, or any other error, withdraws that report.
     fn record_rejection(&mut self, error: Option<&RequestError>) {
         let is_rejection =
             |error: &&RequestError| matches!(error.kind, RequestErrorKind::Conflict | RequestErrorKind::Invalid);
@@ -310,14 +319,14 @@ impl Stream {
         loop {
             let report = sharding::read_topology(source, &self.order.deployment).await?;
             self.reports.set_problem(&self.order, None);
-            self.reports.cluster(report);
+            self.reports.set_cluster(report);
             tokio::time::sleep(sharding::CHECK_INTERVAL).await;
         }
     }
 
     /// Reports a problem to the service until the service asks for something else, or it is time to try the source again.
     async fn report(&mut self, problem: StreamProblem) {
-        let Some((set, incarnation)) = self.known.clone() else {
+        let Some((set, incarnation)) = self.opened_as.clone() else {
             self.reports.set_problem(&self.order, Some(problem));
             return tokio::time::sleep(FAULT_PAUSE).await;
         };
@@ -362,18 +371,21 @@ fn hang_error(stalled: Stalled) -> StreamError {
 
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
 async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
-    // A login that lacks a privilege only tails. `Some(None)` below is an initial sync that has yet to begin.
+    // A login that lacks a privilege only tails.
     let sync = if ctx.access.lack.is_none() {
         reply.sync.as_ref()
     } else {
         None
     };
-    let begun = sync.map(|sync| sync.begun.as_ref());
+    let must_begin = sync.is_some_and(|sync| sync.begun.is_none());
+    let unfinished_scan = sync.and_then(|sync| sync.begun.as_ref()).filter(|begun| !begun.ended);
     let initial_sync = async {
-        let ended = match begun {
-            Some(None) => unless_stalled(scan::begin::begin(&ctx)).await.map_err(hang_error)?,
-            Some(Some(begun)) if !begun.ended => unless_stalled(scan::run(&ctx, begun)).await.map_err(hang_error)?,
-            _ => Ok(()),
+        let ended = if must_begin {
+            unless_stalled(scan::begin::begin(&ctx)).await.map_err(hang_error)?
+        } else if let Some(begun) = unfinished_scan {
+            unless_stalled(scan::run(&ctx, begun)).await.map_err(hang_error)?
+        } else {
+            Ok(())
         };
         match &ended {
             Ok(()) => ctx.status.stalls.clear(),
@@ -382,9 +394,10 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
         }
 
         // Beginning a sync ends the stream, as does an error. After a complete scan, the other parts go on.
-        match (begun, ended) {
-            (Some(None), ended) | (_, ended @ Err(_)) => ended,
-            _ => std::future::pending().await,
+        if must_begin || ended.is_err() {
+            ended
+        } else {
+            std::future::pending().await
         }
     };
 

@@ -15,8 +15,8 @@ pub struct RateLimit {
     due: Duration,
 }
 
-/// How much of the time without reads can be made up for. Without it, the time that a server needs for its answers would
-/// be lost; with more, a scan that was idle would read at full speed for as long.
+/// After a time without reads, readers may catch up on this much of it at full speed. Without that, the time that a server needs
+/// for its answers would lower the rate. With much more, an idle hour would allow a burst of an hour's bytes.
 const CREDIT: Duration = Duration::from_secs(1);
 
 impl RateLimit {
@@ -64,8 +64,9 @@ impl SharedRate {
 pub struct ServerLoad {
     /// The time for one MiB in the slowest of the first answers, in seconds.
     usual: f64,
-    first_answers: u32,
-    /// The same for the last answers, the newest first.
+    /// How many answers have gone into `usual`.
+    sample_count: u32,
+    /// The time for one MiB in the last answers, the newest first.
     recent: [f64; RECENT_ANSWERS],
 }
 
@@ -90,16 +91,17 @@ impl ServerLoad {
             return Duration::ZERO;
         }
 
-        let seconds_per_mib = took.as_secs_f64() * LEAST_BYTES as f64 / bytes as f64;
-        if self.first_answers < FIRST_ANSWERS {
-            self.first_answers += 1;
+        let seconds_per_mib = took.as_secs_f64() * MIB as f64 / bytes as f64;
+        if self.sample_count < FIRST_ANSWERS {
+            self.sample_count += 1;
             self.usual = self.usual.max(seconds_per_mib);
             return Duration::ZERO;
         }
 
         self.recent.rotate_right(1);
         self.recent[0] = seconds_per_mib;
-        let slowdown = self.recent.into_iter().fold(seconds_per_mib, f64::min) / self.usual.max(FAST_SECONDS_PER_MIB);
+        let fastest_recent = self.recent.into_iter().fold(seconds_per_mib, f64::min);
+        let slowdown = fastest_recent / self.usual.max(FAST_SECONDS_PER_MIB);
         // An answer that is 8 times slower than usual is followed by a pause of its own length.
         took.mul_f64((slowdown / TOLERATED_SLOWDOWN - 1.0).clamp(0.0, MAX_PAUSE_FACTOR))
     }

@@ -24,7 +24,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(180);
 #[derive(Debug)]
 pub(crate) struct ScanSlots {
     pub(super) all: Slots,
-    /// A scan of a blocked replica set needs this one too.
+    /// The single slot that a blocked replica set needs in addition, so that all of them take turns.
     retry: Slots,
     blocked: Mutex<BTreeSet<ReplicaSetId>>,
     /// The replica set of each scan that waits. An entry dies with its wait, also if that is aborted.
@@ -35,7 +35,9 @@ pub(crate) struct ScanSlots {
 pub struct ScanSlot<'a> {
     slots: &'a ScanSlots,
     set: &'a ReplicaSetId,
+    /// One of `ScanSlots::all`; `None` while the scan waits for it.
     slot: Mutex<Option<Slot<'a>>>,
+    /// The slot of `ScanSlots::retry`, while the replica set is blocked.
     retry: Mutex<Option<Slot<'a>>>,
 }
 

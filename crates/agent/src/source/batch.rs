@@ -12,7 +12,7 @@ use super::member::Member;
 /// A cursor at one server. Dropping it closes it there.
 pub struct Batches {
     replies: Box<dyn Replies>,
-    node: Member,
+    member: Member,
 }
 
 /// One reply of a cursor.
@@ -27,25 +27,25 @@ pub struct Piece {
     pub reply: Bytes,
     /// Where the documents lie in it.
     pub spans: Vec<Span>,
-    /// Their bytes.
+    /// The total length of the documents.
     pub bytes: usize,
 }
 
 impl Batches {
-    pub(super) fn new(replies: Box<dyn Replies>, node: Member) -> Self {
-        Batches { replies, node }
+    pub(super) fn new(replies: Box<dyn Replies>, member: Member) -> Self {
+        Batches { replies, member }
     }
 
     /// The next batch, possibly empty; `None` at the end of the cursor. The future can be dropped and called again
     /// without losing anything.
     pub async fn next(&mut self) -> Result<Option<Batch>, SourceError> {
-        match tokio::time::timeout(self.node.timeout, self.replies.next()).await {
+        match tokio::time::timeout(self.member.timeout, self.replies.next()).await {
             Ok(None) => Ok(None),
             Ok(Some(Ok(reply))) => Ok(Some(Batch {
                 reply: Bytes::from_owner(reply),
             })),
             Ok(Some(Err(error))) => Err(error),
-            Err(_) => Err(self.node.timeout_error()),
+            Err(_) => Err(self.member.timeout_error()),
         }
     }
 }
@@ -78,8 +78,10 @@ impl Batch {
             let document = document(item)?;
             if bytes + document.len() > max_bytes {
                 let next = Vec::with_capacity(spans.len());
-                close(std::mem::replace(&mut spans, next), std::mem::take(&mut bytes));
+                close(std::mem::replace(&mut spans, next), bytes);
+                bytes = 0;
             }
+            // The document is a slice of the reply, so the difference of their addresses is its offset.
             let start = document.as_ptr().addr() - self.reply.as_ptr().addr();
             spans.push(start as u32..(start + document.len()) as u32);
             bytes += document.len();

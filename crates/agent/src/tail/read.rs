@@ -3,6 +3,14 @@
 //! A *run* has the entries of one oplog slice. `Reader::follow` finds a server that has the last entry that was read, and
 //! `Reader::read` tails it until an error or a `Pause`. Then `run` flushes the open run, and either tries again or ends the
 //! stream. `waits.rs` decides how long a run stays open, and `width.rs` how large it gets.
+//!
+//! No entry may be missed, and positions do not show a gap. So each cursor starts *at* the last entry that was read, not after
+//! it:
+//!
+//! ```text
+//! last entry read: 17     the cursor gives 17, 20, 26     17 is dropped, and the tail continues
+//!                         the cursor gives 20, 26         entries may be missing, so a server is chosen again
+//! ```
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -89,8 +97,8 @@ pub async fn run(
             Ok(Pause::Replaced) => return Err(StreamError::Reopen("the source has another id now".to_owned()).into()),
             Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamProblem::OplogLost { detail }).into()),
             Err(error) if error.is_unauthorized() => {
-                let (node, _) = ctx.source.reader().await?;
-                let problem = crate::source::privileges::missing("read the oplog", &node).await;
+                let (member, _) = ctx.source.reader().await?;
+                let problem = crate::source::privileges::missing("read the oplog", &member).await;
                 return Err(StreamError::Fault(problem).into());
             }
             Err(error) if backoff.failures() >= RECONNECT_AFTER => return Err(error.into()),
@@ -145,6 +153,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Chooses a server at which the tail can continue, and reads from it for as long as possible.
     async fn follow(&mut self, primary_first: bool) -> Result<Pause, SourceError> {
         if let Some(known) = &self.ctx.source_id {
             let found = self.ctx.source.reader().await?.0.set_id().await?;
@@ -159,7 +168,7 @@ impl Reader<'_> {
         }
 
         match point {
-            ResumePoint::At(node) => self.read(node, None).await,
+            ResumePoint::At(member) => self.read(member, None).await,
             ResumePoint::AtPeer { peer, until } => {
                 tracing::info!(
                     set = %self.ctx.set, peer = peer.address(), after = %self.last, %until,
@@ -176,20 +185,20 @@ impl Reader<'_> {
     }
 
     /// Reads from one server, at most up to the entry `until`.
-    async fn read(&mut self, node: Member, until: Option<Optime>) -> Result<Pause, SourceError> {
+    async fn read(&mut self, member: Member, until: Option<Optime>) -> Result<Pause, SourceError> {
         let mut batch_entries = self.width.batch_entries();
-        let mut batches = node.tail(self.last.ts, batch_entries).await?;
+        let mut batches = member.tail(self.last.ts, batch_entries).await?;
         // A new cursor must begin with the last entry that was read. Only that proves that no entry is missing.
         let mut is_continuous = false;
         let mut demand = self.ctx.status.demand.subscribe();
-        let mut heard_at = Instant::now();
-        let mut compared_at = Instant::now();
+        let mut silent_since = Instant::now();
+        let mut lag_checked_at = Instant::now();
 
         loop {
             if batch_entries != self.width.batch_entries() {
                 // The driver fixes the size of batches when it opens a cursor.
                 batch_entries = self.width.batch_entries();
-                batches = node.tail(self.last.ts, batch_entries).await?;
+                batches = member.tail(self.last.ts, batch_entries).await?;
                 is_continuous = false;
             }
             self.configure_splitter(*demand.borrow_and_update());
@@ -209,7 +218,7 @@ impl Reader<'_> {
                 continue;
             };
             let Some(batch) = batch? else {
-                return Ok(Pause::Behind(format!("{} closed the cursor", node.address())));
+                return Ok(Pause::Behind(format!("{} closed the cursor", member.address())));
             };
 
             let mut has_new_entries = false;
@@ -223,7 +232,7 @@ impl Reader<'_> {
                     if resume_point::classify_first_entry(self.last, Some(at), None) != ResumeCheck::Here {
                         return Ok(Pause::Behind(format!(
                             "{} no longer begins at {}",
-                            node.address(),
+                            member.address(),
                             self.last
                         )));
                     }
@@ -259,20 +268,20 @@ impl Reader<'_> {
             }
 
             if has_new_entries {
-                heard_at = Instant::now();
+                silent_since = Instant::now();
                 self.ctx.status.source_at(self.last);
-            } else if heard_at.elapsed() > SILENCE {
-                if let Some(reason) = self.check_overtaken(&node).await? {
+            } else if silent_since.elapsed() > SILENCE {
+                if let Some(reason) = self.check_overtaken(&member).await? {
                     return Ok(Pause::Overtaken(reason));
                 }
-                heard_at = Instant::now();
+                silent_since = Instant::now();
             }
 
-            if compared_at.elapsed() > SILENCE {
-                if let Some(pause) = self.check_lag_and_version(&node).await {
+            if lag_checked_at.elapsed() > SILENCE {
+                if let Some(pause) = self.check_lag_and_version(&member).await {
                     return Ok(pause);
                 }
-                compared_at = Instant::now();
+                lag_checked_at = Instant::now();
             }
 
             let load = Load {
@@ -299,9 +308,9 @@ impl Reader<'_> {
     }
 
     /// A reason to stop reading that the entries themselves do not show.
-    async fn check_lag_and_version(&self, node: &Member) -> Option<Pause> {
+    async fn check_lag_and_version(&self, member: &Member) -> Option<Pause> {
         // Without a primary to compare with, no better server is known.
-        if let Ok(Some(reason)) = self.check_lag(node).await {
+        if let Ok(Some(reason)) = self.check_lag(member).await {
             return Some(Pause::Overtaken(reason));
         }
 
@@ -310,7 +319,7 @@ impl Reader<'_> {
         version.ok().flatten().map(Pause::OtherVersion)
     }
 
-    /// The entry as it is stored.
+    /// The entry as it is stored: without changes to collections that the filter excludes, or that the login cannot read.
     fn apply_filter<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
         let StreamContext {
             filter: wanted, access, ..
@@ -342,7 +351,7 @@ impl Reader<'_> {
 
     /// A server that is isolated from the others keeps answering with nothing. Asks the primary whether there are newer
     /// entries.
-    async fn check_overtaken(&self, node: &Member) -> Result<Option<String>, SourceError> {
+    async fn check_overtaken(&self, member: &Member) -> Result<Option<String>, SourceError> {
         let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
@@ -353,26 +362,27 @@ impl Reader<'_> {
         }
         Ok(Some(format!(
             "{} has nothing after {}, {} is at {newest}",
-            node.address(),
+            member.address(),
             self.last,
             primary.address()
         )))
     }
 
     /// A server that is slow, or delayed on purpose, keeps sending entries, but old ones. Compares it with the primary.
-    async fn check_lag(&self, node: &Member) -> Result<Option<String>, SourceError> {
+    async fn check_lag(&self, member: &Member) -> Result<Option<String>, SourceError> {
         let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
 
-        let here = node.newest(ReadConcern::Majority).await?;
+        let here = member.newest(ReadConcern::Majority).await?;
         let there = primary.newest(ReadConcern::Majority).await?;
         let lag = there.ts.seconds().saturating_sub(here.ts.seconds());
-        let node = node.address();
+        let member = member.address();
         let primary = primary.address();
-        Ok((lag > LAG_MAX_SECS).then(|| format!("{node} is {lag} s behind {primary}")))
+        Ok((lag > LAG_MAX_SECS).then(|| format!("{member} is {lag} s behind {primary}")))
     }
 
+    /// Hands a closed run on to the upload, and waits while that has no room.
     async fn send(&mut self, run: Option<Run>) {
         let Some(run) = run else { return };
         self.ctx.status.unacknowledged.fetch_add(1, Ordering::Relaxed);
@@ -391,11 +401,13 @@ fn position(entry: &RawDocument) -> Result<Optime, SourceError> {
 /// Groups entries into runs. A run closes at a certain size, or when its oldest entry has waited long enough.
 struct RunSplitter {
     slicer: Slicer,
+    /// The first and the last entry of the open run.
     first: Optime,
     last: Optime,
     /// When the open run got its first entry; `None` while it is empty.
     since: Option<Instant>,
     waits: Waits,
+    /// The most urgent kind of entry in the open run, which decides how long it may wait.
     content: Content,
     /// Whether the last entry is known to be a periodic no-op.
     follows_periodic_noop: bool,
@@ -421,6 +433,7 @@ impl RunSplitter {
         }
     }
 
+    /// When the open run must be closed; `None` while it is empty.
     fn due(&self) -> Option<Instant> {
         Some(self.since? + self.waits.of(self.first.ts, self.content))
     }
@@ -435,11 +448,13 @@ impl RunSplitter {
         })
     }
 
+    /// Closes the open run if an entry of this length would not fit. Call it before `add`.
     fn close_if_full(&mut self, len: usize) -> Option<Run> {
         let slice = self.slicer.close_if_full(len);
         self.finish_run(slice)
     }
 
+    /// Adds an entry, and returns the run if that has reached its size.
     fn add(&mut self, at: Optime, entry: &[u8]) -> Option<Run> {
         if self.slicer.is_empty() {
             self.first = at;
@@ -461,7 +476,8 @@ impl RunSplitter {
 
     /// Called after each batch. The end of a backlog is due at once, since its entries have waited at the server already.
     fn close_if_due(&mut self, batch_is_full: bool) -> Option<Run> {
-        let ends_backlog = std::mem::replace(&mut self.has_backlog, batch_is_full) && !batch_is_full;
+        let ends_backlog = self.has_backlog && !batch_is_full;
+        self.has_backlog = batch_is_full;
         let is_due = ends_backlog || self.due().is_some_and(|due| due <= Instant::now());
         if is_due { self.flush() } else { None }
     }
