@@ -2,6 +2,7 @@
 //!
 //! A server takes a directory without metadata for a new one, and starts empty. So the first file is a `storage.bson` that
 //! names an unknown storage engine, on which no server starts. The true one replaces it when every other file is durable.
+//! That first file is the *marker*.
 
 use std::fs::{self, DirEntry, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
@@ -113,6 +114,7 @@ impl Finished {
 #[derive(Debug)]
 pub struct Claim {
     path: PathBuf,
+    /// The files that were created, relative to `path`. A commit syncs them, and a drop deletes them.
     files: Mutex<Vec<String>>,
     /// The directories that were created, each after its parent.
     subdirectories: Mutex<Vec<PathBuf>>,

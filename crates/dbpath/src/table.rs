@@ -2,6 +2,13 @@
 //!
 //! The file has a descriptor, the pages, and a list of the extents that they take. An internal page follows its last
 //! child, so only one page of each level is in memory.
+//!
+//! ```text
+//! [descriptor][leaf][leaf]…[internal][leaf][leaf]…[internal][root][extents]
+//! ```
+//!
+//! The terms are WiredTiger's. An *extent* is a range of the file. A *cell* is one key, value or address in a page. The *cookie*
+//! of the table's *checkpoint* goes into the metadata, and tells a server where to find the root.
 
 mod metadata;
 mod page;
@@ -19,6 +26,7 @@ use crate::claim::Claim;
 /// A magic number, version 1.0, and the checksum of the first block.
 const DESCRIPTOR: [u8; 12] = [0x41, 0xd8, 0x01, 0, 1, 0, 0, 0, 0xd8, 0x08, 0x23, 0xb7];
 const EXTENTS_MAGIC: u64 = 71002;
+/// The address of no block: three packed zeros.
 const NO_BLOCK: [u8; 3] = [0x80; 3];
 /// Single rows are written in pieces of this size, at which the cost of system calls is negligible.
 const WRITE_BYTES: usize = 256 << 10;
@@ -172,6 +180,7 @@ impl Table {
         let mut extents = Page::new();
         let mut list = Vec::new();
         let mut bytes = Vec::new();
+        // Three pairs: the opening, the offset and size of the extent, and the end of the list.
         for number in [EXTENTS_MAGIC, 0, UNIT as u64, page_bytes, 0, 0] {
             pack(&mut list, number);
         }
@@ -192,10 +201,12 @@ impl Table {
     }
 }
 
+/// The write generation of an internal page, which must exceed those of its children.
 fn generation(level: usize) -> u64 {
     LEAF_GENERATION + 1 + level as u64
 }
 
+/// The address of a block: its offset after the descriptor and its size, both in units, and its checksum.
 fn address(offset: u64, block: &Block) -> Vec<u8> {
     let mut address = Vec::new();
     for number in [

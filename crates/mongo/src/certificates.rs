@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 const NEW: &str = "openssl req -x509 -newkey rsa:2048 -nodes -days 3650";
-const NO_AUTHORITY: &str = "-addext basicConstraints=critical,CA:FALSE";
+/// Marks the new certificate as one that cannot sign others.
+const NOT_A_CA: &str = "-addext basicConstraints=critical,CA:FALSE";
 
 /// For a server with a self-signed certificate: clients name `server.crt` in `tlsCAFile`.
 pub fn self_signed(host: &str) -> String {
@@ -24,7 +25,7 @@ pub fn signed(host: &str) -> String {
 /// For a client, signed by the authority in `ca.crt` and `ca.key`.
 pub fn client() -> String {
     format!(
-        "{NEW} -CA ca.crt -CAkey ca.key -subj /CN=headwater {NO_AUTHORITY} -keyout client.key -out client.crt && \
+        "{NEW} -CA ca.crt -CAkey ca.key -subj /CN=headwater {NOT_A_CA} -keyout client.key -out client.crt && \
          cat client.crt client.key > client.pem"
     )
 }
@@ -43,7 +44,7 @@ fn subject_options(host: &str) -> String {
     let kind = if host.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
     // Clients check only the alternative name, which has no such limit.
     let common_name: String = host.chars().take(COMMON_NAME_MAX_CHARS).collect();
-    format!("-subj /CN={common_name} -addext subjectAltName={kind}:{host} {NO_AUTHORITY}")
+    format!("-subj /CN={common_name} -addext subjectAltName={kind}:{host} {NOT_A_CA}")
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const HOSTS: &str = "HEADWATER_OIDC_HOSTS";
 /// Atlas and this machine, as in the specification of the drivers.
 const USUAL_HOSTS: &str = "*.mongodb.net,*.mongodbgov.net,localhost,127.0.0.1,::1";
 const KUBERNETES_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// The metadata service is on the same host, and answers within a second or never.
+/// The timeout for a cloud's metadata service. That usually answers within a second, so a longer wait would not help.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Where a token comes from.
@@ -58,6 +58,7 @@ pub fn prepare(options: &mut ClientOptions, variable: impl Fn(&str) -> Option<St
         return Ok(());
     };
 
+    // An empty variable counts as unset.
     let variable = |name: &str| Some(written::value(&variable(name)?).to_owned()).filter(|value| !value.is_empty());
     let allowed = format!("{USUAL_HOSTS},{}", variable(HOSTS).unwrap_or_default());
     if let Some(other) = options.hosts.iter().find(|host| !is_among(host, &allowed)) {
@@ -131,6 +132,7 @@ impl Issuer {
                     "http://{host}/computeMetadata/v1/instance/service-accounts/default/identity?audience={audience}"
                 ))
             }
+            // `check` allows only "k8s" besides.
             _ => {
                 let file = variable("AZURE_FEDERATED_TOKEN_FILE").or_else(|| variable("AWS_WEB_IDENTITY_TOKEN_FILE"));
                 Issuer::File(file.as_deref().unwrap_or(KUBERNETES_TOKEN).into())
@@ -165,6 +167,7 @@ impl Issuer {
 async fn ask(url: &str, header_name: &str, header_value: &str) -> Result<String, String> {
     use_ring();
     let request = async {
+        // Metadata services speak plain HTTP, so no root certificates are loaded.
         let client = reqwest::Client::builder()
             .no_proxy()
             .tls_certs_only([])

@@ -45,12 +45,24 @@ pub(crate) enum Expression {
     Switch(Vec<(Expression, Expression)>),
     /// The values of the new variables, and the body.
     Let(Vec<Expression>, Box<Expression>),
-    /// The input and the body.
-    Map(Box<[Expression; 2]>),
-    /// The input, the limit and the condition.
-    Filter(Box<[Expression; 3]>),
-    /// The input, the initial value and the body.
-    Reduce(Box<[Expression; 3]>),
+    /// `body` has one more variable: the item.
+    Map {
+        input: Box<Expression>,
+        body: Box<Expression>,
+    },
+    /// `condition` has one more variable: the item.
+    Filter {
+        input: Box<Expression>,
+        limit: Box<Expression>,
+        condition: Box<Expression>,
+    },
+    /// `body` has two more variables: the value so far, and the item.
+    Reduce {
+        input: Box<Expression>,
+        initial: Box<Expression>,
+        body: Box<Expression>,
+    },
+    /// `$regexMatch`.
     Matches(Box<Expression>, Box<Pattern>),
 }
 
@@ -128,27 +140,22 @@ impl<'a> Scope<'a> {
                 let values = self.evaluate_all(values)?;
                 self.evaluate_with(values, body)
             }
-            Expression::Map(parts) => {
-                let [input, body] = &**parts;
-                self.with_items("$map", input, |scope, items| {
-                    let mapped = items.into_iter().map(|item| scope.evaluate_with([item], body));
-                    Value::array(mapped.collect::<Result<Vec<_>>>()?)
-                })
-            }
-            Expression::Filter(parts) => {
-                let [input, limit, condition] = &**parts;
-                self.with_items("$filter", input, |scope, items| scope.filter(items, limit, condition))
-            }
-            Expression::Reduce(parts) => {
-                let [input, initial, body] = &**parts;
-                self.with_items("$reduce", input, |scope, items| {
-                    let mut value = scope.evaluate(initial)?;
-                    for item in items {
-                        value = scope.evaluate_with([value, item], body)?;
-                    }
-                    Ok(value)
-                })
-            }
+            Expression::Map { input, body } => self.with_items("$map", input, |scope, items| {
+                let mapped = items.into_iter().map(|item| scope.evaluate_with([item], body));
+                Value::array(mapped.collect::<Result<Vec<_>>>()?)
+            }),
+            Expression::Filter {
+                input,
+                limit,
+                condition,
+            } => self.with_items("$filter", input, |scope, items| scope.filter(items, limit, condition)),
+            Expression::Reduce { input, initial, body } => self.with_items("$reduce", input, |scope, items| {
+                let mut value = scope.evaluate(initial)?;
+                for item in items {
+                    value = scope.evaluate_with([value, item], body)?;
+                }
+                Ok(value)
+            }),
             Expression::Matches(input, pattern) => match self.evaluate(input)? {
                 text if text.kind == kind::STRING || text.is_nullish() => {
                     pattern.matches(text.element()).map(Value::from)
@@ -208,7 +215,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// The value of a field path. In an array it continues in every document, and a number is no position.
+/// The value of a field path. In an array it continues in every document, and a number is a field name, not an index.
 fn follow(scope: &mut Scope<'_>, value: Value, path: &[String]) -> Result<Value> {
     let Some((name, rest)) = path.split_first() else {
         return Ok(value);

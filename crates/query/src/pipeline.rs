@@ -26,7 +26,7 @@ pub type Produced = Box<dyn Iterator<Item = Result<Bytes>> + Send>;
 pub enum Stage {
     /// `$match`, with its filter as it was written.
     Match(Filter, RawDocumentBuf),
-    /// A stage that makes one document of each.
+    /// A stage such as `$project`, which turns each input document into one output document.
     Transform(Transform),
     /// `$unwind`.
     Unwind(Unwind),
@@ -58,10 +58,12 @@ impl Stage {
 
         let mut stages = Vec::new();
         for stage in listed {
-            let [stage] = stage.document().map_or(Ok(Vec::new()), members)?[..] else {
+            let fields = stage.document().map_or(Ok(Vec::new()), members)?;
+            let [stage] = fields[..] else {
                 return Err(invalid("each stage must be a document with one field"));
             };
             stages.push(Stage::parse(stage, context)?);
+            // `$sortByCount` is two stages. `Stage::parse` has made the first, which groups and counts.
             if stage.name == b"$sortByCount" {
                 stages.push(Stage::sorting(&bson::rawdoc! { "count": -1 }, context)?);
             }
@@ -138,6 +140,7 @@ fn document_value(document: Bytes) -> Value {
 }
 
 fn parse_subpipeline(pipeline: Element<'_>, context: &Context) -> Result<Vec<Stage>> {
+    // This only rejects a value that is not an array.
     list(pipeline)?;
     Stage::parse_all(pipeline.value, context)
 }

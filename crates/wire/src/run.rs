@@ -1,4 +1,7 @@
 //! Streams documents through the stages of a plan. Nothing is read before the first document is asked for.
+//!
+//! Each stage wraps the stream of the one before. A stage that holds documents, such as `$sort` or `$lookup`, also holds a
+//! [`Reservation`] for their memory, which is released when it is dropped.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -145,6 +148,7 @@ impl Executor {
         self.gather(&mut input, usize::MAX, usize::MAX).await
     }
 
+    /// `$facet`: reads the whole input, and runs each pipeline on it.
     async fn facets(self, input: Documents, facets: Vec<(String, Vec<Stage>)>) -> Result<Bytes> {
         let (documents, _reservation) = self.gather_all(input).await?;
         let mut result = Bytes::from_static(&raw::EMPTY_DOCUMENT);
@@ -160,6 +164,7 @@ impl Executor {
     /// Joins the input in groups. Each group reads its candidates, unless they are the same for all and the first has read them.
     fn lookup(self, input: Documents, lookup: Lookup) -> Documents {
         let lookup = Arc::new(lookup);
+        // From group to group, the state is the remaining input and the candidates that can be reused.
         let groups = stream::try_unfold((input, None::<Candidates>), move |(mut input, earlier)| {
             let executor = self.clone();
             let lookup = lookup.clone();
@@ -199,6 +204,7 @@ impl Executor {
         Ok(Arc::new((candidates, reservation)))
     }
 
+    /// Runs the pipeline of a `$lookup` on the candidates that match one document, and attaches the results to it.
     async fn join(self, lookup: Arc<Lookup>, candidates: Candidates, document: Bytes) -> Result<Bytes> {
         let (stages, context) = lookup.pipeline(&document)?;
         let executor = Executor { context, ..self };

@@ -28,6 +28,7 @@ pub struct Keys {
 #[derive(Clone, Copy)]
 enum Reached<'a> {
     Missing,
+    /// The end of the path: a BSON type and the bytes of the value.
     Value(u8, &'a [u8]),
     /// An array, and the component of the path that names it.
     Array(&'a [u8], usize),
@@ -109,6 +110,7 @@ impl<'a> Generator<'a> {
         }
     }
 
+    /// Adds the entries of one document. Equal elements of an array give a single entry.
     pub fn add(&mut self, document: &'a [u8], record_id: &[u8]) -> Result<(), IndexKeyError> {
         for path in &self.pattern.null_paths {
             if let Reached::Array(..) | Reached::Value(kind::UNDEFINED, _) = follow(path, 0, kind::DOCUMENT, document)?
@@ -178,6 +180,7 @@ impl<'a> Generator<'a> {
             let (kind, value) = member?;
             for (number, field) in fields.iter().enumerate() {
                 let next = match self.reached[row + number] {
+                    // Two fields lead into different arrays, which MongoDB cannot index.
                     Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(IndexKeyError::Malformed),
                     Reached::Array(_, component) => {
                         self.keys.multikey[number][component] = 1;
@@ -193,6 +196,7 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
+    /// Encodes the entry for a row without arrays. A missing field counts as null.
     fn emit(&mut self, row: usize, record_id: &[u8]) -> Result<(), IndexKeyError> {
         let pattern = self.pattern;
         let row = &self.reached[row..];

@@ -5,6 +5,8 @@
 //!
 //! Magnitudes below 1 have rank 1, and those from 2^63 on rank 10. In between, the body begins with twice the integer part, whose
 //! lowest bit says that a fraction follows, and the rank is 1 plus the bytes that this takes. So 5 is `2b 0a`, and -5 is `27 f5`.
+//!
+//! Equal numbers of different types have the same key. The *type bits*, which are stored beside the key, tell them apart.
 
 use bytes::BufMut;
 use headwater_oplog::key::{Decimal, floor_double};
@@ -81,6 +83,7 @@ impl KeyString {
         } else if magnitude.is_infinite() {
             (RANK_LARGE, u64::MAX)
         } else if magnitude >= power_of_two(63) {
+            // Drops the sign and the top bit of the exponent, which are the same for all these magnitudes.
             (RANK_LARGE, bits << 2 >> 1)
         } else if whole as f64 == magnitude && mark == 0 {
             return self.push_integer(if is_negative { -whole } else { whole });
@@ -136,8 +139,10 @@ impl KeyString {
                 exponent,
             } => {
                 let (below, is_exact) = floor_double(coefficient, exponent);
-                let further_digits = (coefficient.ilog10() + 1).saturating_sub(15);
-                let is_short = coefficient.is_multiple_of(10_u128.pow(further_digits));
+                // A decimal is supported if it equals a double, or if it has at most 15 significant digits, so that the double
+                // below it identifies it.
+                let digits_beyond_15 = (coefficient.ilog10() + 1).saturating_sub(15);
+                let is_short = coefficient.is_multiple_of(10_u128.pow(digits_beyond_15));
                 let is_in_range = (power_of_two(-255)..power_of_two(53)).contains(&below);
                 let has_key_of_double = is_exact || (is_short && is_in_range);
                 if !has_key_of_double {

@@ -114,6 +114,7 @@ impl Entries {
         self.items.par_sort_unstable_by(|a, b| compare(&self.bytes, a, b));
         let entry = |item: &Item| Entry(&self.bytes[item.at..]);
         self.items.chunks(FETCHED_AT_ONCE).flat_map(move |chunk| {
+            // This only loads the entries into the processor's cache; see `FETCHED_AT_ONCE`.
             std::hint::black_box(chunk.iter().map(|item| entry(item).size()).sum::<usize>());
             chunk.iter().map(entry)
         })
@@ -123,6 +124,7 @@ impl Entries {
 /// Sorted runs, one after the other.
 struct Runs {
     file: BufWriter<File>,
+    /// Where each run lies in the file.
     ranges: Vec<Range<u64>>,
 }
 
@@ -171,8 +173,10 @@ impl Runs {
 /// Reads a run. Cursors are ordered in reverse of their keys, since `BinaryHeap` returns its greatest item first.
 #[derive(Default)]
 struct Cursor {
+    /// The part of the run in the file that has not been read into `buffer`.
     unread: Range<u64>,
     buffer: Vec<u8>,
+    /// The offset of the present entry in `buffer`.
     at: usize,
     prefix: Prefix,
 }
@@ -226,22 +230,23 @@ impl Eq for Cursor {}
 /// All entries of an index.
 #[derive(Default)]
 pub struct Sorter {
-    held: Entries,
+    in_memory: Entries,
+    /// `None` until the first [`Sorter::spill`].
     runs: Option<Runs>,
 }
 
 impl Sorter {
     pub fn add(&mut self, entries: &Entries) {
         let moved = |item: &Item| Item {
-            at: item.at + self.held.bytes.len(),
+            at: item.at + self.in_memory.bytes.len(),
             ..*item
         };
-        self.held.items.extend(entries.items.iter().map(moved));
-        self.held.bytes.extend_from_slice(&entries.bytes);
+        self.in_memory.items.extend(entries.items.iter().map(moved));
+        self.in_memory.bytes.extend_from_slice(&entries.bytes);
     }
 
     pub fn memory(&self) -> usize {
-        self.held.memory()
+        self.in_memory.memory()
     }
 
     /// Writes the entries in memory as a run.
@@ -250,13 +255,13 @@ impl Sorter {
             Some(runs) => runs,
             none => none.insert(Runs::create(directory)?),
         };
-        self.held.sorted().try_for_each(|entry| runs.push(entry))?;
+        self.in_memory.sorted().try_for_each(|entry| runs.push(entry))?;
 
         // The next run probably needs as much memory as this one, and no more is kept.
-        self.held.bytes.shrink_to_fit();
-        self.held.bytes.clear();
-        self.held.items.shrink_to_fit();
-        self.held.items.clear();
+        self.in_memory.bytes.shrink_to_fit();
+        self.in_memory.bytes.clear();
+        self.in_memory.items.shrink_to_fit();
+        self.in_memory.items.clear();
         runs.end_run()
     }
 
@@ -272,11 +277,11 @@ impl Sorter {
         }
         let Some(mut runs) = self.runs else {
             return self
-                .held
+                .in_memory
                 .sorted()
                 .try_for_each(|entry| take(entry.key(), entry.value()));
         };
-        drop(self.held);
+        drop(self.in_memory);
 
         while runs.ranges.len() > limits::DBPATH_MERGED_RUNS_MAX {
             let mut longer = Runs::create(directory)?;

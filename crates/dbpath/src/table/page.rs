@@ -195,10 +195,11 @@ pub struct Leaves {
     compressor: Compressor,
     /// Seven eighths of what a server fills a leaf with, so that the first writes split none.
     page_bytes: usize,
-    /// The key before, in an index.
+    /// The previous key, whose prefix the next one may omit. `None` in a collection, which stores keys whole.
     last_key: Option<Vec<u8>>,
     page: Page,
     compressed: Vec<u8>,
+    /// The finished leaves, until the caller takes them.
     pub done: Blocks,
 }
 
@@ -266,6 +267,7 @@ impl Leaves {
         Ok(())
     }
 
+    /// Compresses the page into `compressed`, and returns the length; `None` if the page stays as it is.
     fn compress(&mut self) -> io::Result<Option<usize>> {
         if self.compressor == Compressor::None || self.page.bytes.len() <= UNIT {
             return Ok(None);

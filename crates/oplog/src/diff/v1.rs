@@ -4,8 +4,11 @@
 //! All paths are merged into one tree, and the children of each node are visited in the order of their names. New
 //! fields are added in that order. Server versions differ only in how they sort the names.
 //!
-//! For example, `{$set: {"b.y": 1, "a": 2, "b.x": 3}}` becomes the tree `a, b(x, y)`, and turns `{}` into `{a: 2, b:
-//! {x: 3, y: 1}}`.
+//! ```text
+//! modifiers      {$set: {"b.y": 1, "a": 2, "b.x": 3}}
+//! tree           a, b(x, y)
+//! applied to {}  {a: 2, b: {x: 3, y: 1}}
+//! ```
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -171,6 +174,7 @@ impl<'a> Branch<'a> {
             .binary_search_by(|(other, _)| self.order.compare(other, name))
     }
 
+    /// Writes the changed document: first its existing fields in their order, then the new ones.
     fn apply_to_document(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffError> {
         let writer = Writer::begin(out);
         let mut found = vec![false; self.children.len()];
@@ -241,6 +245,7 @@ impl<'a> Branch<'a> {
 /// The most null elements that the server inserts before a new one.
 const PADDING_MAX: usize = 1_500_000;
 
+/// Fills the array with nulls, up to the length `to`.
 fn pad(items: &mut Vec<Item<'_>>, to: usize) -> Result<(), DiffError> {
     if to - items.len() > PADDING_MAX {
         return Err(DiffError::Grammar("an array index too far beyond the end"));

@@ -3,6 +3,13 @@
 //! A transaction has no effect before its deciding entry: the last one of a chain, or `commitTransaction` after a
 //! prepare. Until then its entries are kept as copies, so that they do not keep whole oplog slices in memory.
 //!
+//! A *chain* is the `applyOps` entries of one transaction, each of which names the one before:
+//!
+//! ```text
+//! not prepared:  partialTxn <- partialTxn <- the last applyOps, which decides
+//! prepared:      partialTxn <- prepare    <- commitTransaction or abortTransaction
+//! ```
+//!
 //! From 8.0 on, one large write without a transaction can be such a chain too, such as a deletion of many documents. It
 //! has no session: only `prevOpTime` links its entries.
 
@@ -46,7 +53,7 @@ pub type TransactionKey = (Vec<u8>, i64);
 pub struct OpenTransactions {
     chains: BTreeMap<TransactionKey, Chain>,
     /// Commits that were applied before their entries were reached; see [`super::lookahead`].
-    early: BTreeMap<TransactionKey, (Optime, Bytes)>,
+    early_commits: BTreeMap<TransactionKey, (Optime, Bytes)>,
     /// The highest election term so far.
     term: i64,
 }
@@ -131,6 +138,7 @@ impl OpenTransactions {
                     .ok_or(EntryProblem::UnknownTransaction)?;
                 Ok(chain.bytes().collect())
             }
+            // The entry continues a chain whose earlier entries were not seen.
             Role::Part { .. } | Role::Last if linked.is_none() && !may_begin(entry) => {
                 Err(EntryProblem::UnknownTransaction)
             }
@@ -154,7 +162,7 @@ impl OpenTransactions {
     /// whole chain is dropped. Should that transaction commit, [`OpenTransactions::decided_by`] returns an error.
     pub fn record(&mut self, bytes: &Bytes, entry: &Entry<'_>) -> Result<(), BsonError> {
         let key = key(entry);
-        self.early.remove(&key);
+        self.early_commits.remove(&key);
         let earlier = self
             .chains
             .remove(&key)
@@ -179,21 +187,23 @@ impl OpenTransactions {
         Ok(())
     }
 
+    /// Whether this commit was applied before its entry was reached.
     fn is_early(&self, entry: &Entry<'_>) -> bool {
-        let early = self.early.get(&key(entry));
-        early.is_some_and(|(position, _)| *position == entry.position)
+        let commit = self.early_commits.get(&key(entry));
+        commit.is_some_and(|(position, _)| *position == entry.position)
     }
 
     /// Records a commit that was applied already. Its entry will have no effect.
     pub fn record_early(&mut self, bytes: &Bytes, entry: &Entry<'_>) {
         let key = key(entry);
         self.chains.remove(&key);
-        self.early.insert(key, (entry.position, Bytes::copy_from_slice(bytes)));
+        self.early_commits
+            .insert(key, (entry.position, Bytes::copy_from_slice(bytes)));
     }
 
     /// Whether a commit was applied whose entry has not been reached.
     pub fn is_ahead(&self) -> bool {
-        !self.early.is_empty()
+        !self.early_commits.is_empty()
     }
 
     /// The transactions that are prepared and undecided, each with the time of the entry that prepared it.
@@ -225,7 +235,7 @@ impl OpenTransactions {
     /// All stored entries in the order of the oplog, including commits that were applied early.
     pub fn entries(&self) -> Vec<Bytes> {
         let kept = self.chains.values().flat_map(|chain| &chain.entries);
-        let mut all: Vec<_> = kept.chain(self.early.values()).cloned().collect();
+        let mut all: Vec<_> = kept.chain(self.early_commits.values()).cloned().collect();
         all.sort_by_key(|(position, _)| *position);
         all.into_iter().map(|(_, bytes)| bytes).collect()
     }

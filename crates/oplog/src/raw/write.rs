@@ -11,24 +11,27 @@ pub const EMPTY_DOCUMENT: [u8; 5] = [5, 0, 0, 0, 0];
 /// documents, begin another one after [`name`].
 #[derive(Debug)]
 #[must_use = "a document must be ended"]
-pub struct Writer(usize);
+pub struct Writer {
+    /// The offset of the document in the buffer, where `end` fills in its length.
+    start: usize,
+}
 
 impl Writer {
     /// Begins a document at the end of `out`.
     pub fn begin(out: &mut Vec<u8>) -> Self {
-        let at = out.len();
+        let start = out.len();
         out.extend_from_slice(&[0; 4]);
-        Writer(at)
+        Writer { start }
     }
 
     /// Ends the document.
     pub fn end(self, out: &mut Vec<u8>) -> Result<(), BsonError> {
         out.push(0);
-        let length = out.len() - self.0;
+        let length = out.len() - self.start;
         if length > limits::BSON_MAX_BYTES {
             return Err(BsonError::TooLarge(length));
         }
-        out[self.0..self.0 + 4].copy_from_slice(&(length as u32).to_le_bytes());
+        out[self.start..self.start + 4].copy_from_slice(&(length as u32).to_le_bytes());
         Ok(())
     }
 }

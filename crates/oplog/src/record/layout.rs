@@ -10,6 +10,8 @@
 //! flags    bits 0-1: 0 V2, 1 V1 bytewise, 2 V1 numeric, 3 replacement keeping _id; bit 2: place; bit 3: upsert
 //! ```
 //!
+//! A *place* is the number of a document in the insertion order of a capped collection; see [`CappedOrder`].
+//!
 //! BSON contains its own length. This format is part of every stored layer: tags may be added, but never changed.
 
 use bytes::Bytes;
@@ -26,6 +28,10 @@ const DELETED: u8 = 4;
 const CHANGES: u8 = 5;
 
 const BODY: u8 = 0b0011;
+const BODY_V2: u8 = 0;
+const BODY_V1_BYTEWISE: u8 = 1;
+const BODY_V1_NUMERIC: u8 = 2;
+const BODY_REPLACEMENT: u8 = 3;
 const HAS_PLACE: u8 = 0b0100;
 const HAS_UPSERT: u8 = 0b1000;
 
@@ -111,23 +117,23 @@ impl Record {
 impl Change {
     fn encode(&self, out: &mut Vec<u8>) {
         let body = match &self.body {
-            ChangeBody::V2(_) => 0,
+            ChangeBody::V2(_) => BODY_V2,
             ChangeBody::V1 {
                 order: NameOrder::Bytewise,
                 ..
-            } => 1,
+            } => BODY_V1_BYTEWISE,
             ChangeBody::V1 {
                 order: NameOrder::Numeric,
                 ..
-            } => 2,
-            ChangeBody::ReplaceExceptId(_) => 3,
+            } => BODY_V1_NUMERIC,
+            ChangeBody::ReplaceExceptId(_) => BODY_REPLACEMENT,
         };
-        let place = if self.place == CappedOrder::None { 0 } else { HAS_PLACE };
-        let upsert = if self.upsert.is_none() { 0 } else { HAS_UPSERT };
+        let place_flag = if self.place == CappedOrder::None { 0 } else { HAS_PLACE };
+        let upsert_flag = if self.upsert.is_none() { 0 } else { HAS_UPSERT };
 
-        out.push(body | place | upsert);
+        out.push(body | place_flag | upsert_flag);
         out.extend_from_slice(self.bytes());
-        if place != 0 {
+        if place_flag != 0 {
             out.extend_from_slice(&self.place.number().to_le_bytes());
         }
         out.extend_from_slice(self.upsert.as_deref().unwrap_or(&[]));
@@ -141,12 +147,12 @@ impl Change {
 
         let document = reader.document()?;
         let body = match flags & BODY {
-            0 => ChangeBody::V2(document),
-            1 => ChangeBody::V1 {
+            BODY_V2 => ChangeBody::V2(document),
+            BODY_V1_BYTEWISE => ChangeBody::V1 {
                 modifiers: document,
                 order: NameOrder::Bytewise,
             },
-            2 => ChangeBody::V1 {
+            BODY_V1_NUMERIC => ChangeBody::V1 {
                 modifiers: document,
                 order: NameOrder::Numeric,
             },

@@ -1,7 +1,19 @@
-//! Parses expressions.
+//! Parses aggregation expressions.
+//!
+//! Variables are resolved here, to indexes into a stack. The parser pushes their names wherever the evaluation will push their
+//! values, and `$$ROOT` is at the bottom:
+//!
+//! ```text
+//! {$map: {input: "$items", as: "x", in: "$$x.price"}}
+//! input: the stack is [ROOT]       Path(Variable(0), ["items"])
+//! body:  the stack is [ROOT, x]    Path(Variable(1), ["price"])
+//! ```
+//!
+//! An operator has positional or named arguments. `named_arguments(operator, ["input", "in", "as"], 2)` requires the first two of
+//! these names. It returns all three as options, of which the required ones are always `Some`.
 
 use headwater_model::limits;
-use headwater_oplog::raw::{self, Element, kind};
+use headwater_oplog::raw::{Element, kind};
 
 use super::Expression;
 use super::operators::{Arguments, OPERATORS};
@@ -25,6 +37,7 @@ pub struct Parser<'a> {
     context: &'a Context,
     /// The names of the variables that a scope will have at the current point of the expression.
     variable_names: Vec<Vec<u8>>,
+    /// The number of regular expressions so far.
     patterns: usize,
 }
 
@@ -86,7 +99,6 @@ impl<'a> Parser<'a> {
     }
 
     fn operator(&mut self, operator: Element<'_>) -> Result<Expression> {
-        let always_true = || Expression::Constant(true.into());
         match operator.name {
             b"$literal" | b"$const" => Ok(Expression::Constant(operator.into())),
             b"$and" => self.positional_arguments(operator, 0, usize::MAX).map(Expression::And),
@@ -104,75 +116,78 @@ impl<'a> Parser<'a> {
                     (always_true(), self.argument(other)?),
                 ]))
             }
-            b"$switch" => {
-                let [branch_list, default] = named_arguments(operator, ["branches", "default"], 1)?;
-                let mut branches = Vec::new();
-                for branch in branch_list.map_or(Ok(Vec::new()), list)? {
-                    let branch = Element {
-                        name: b"a branch of $switch",
-                        ..branch
-                    };
-                    let [case, then] = named_arguments(branch, ["case", "then"], 2)?;
-                    branches.push((self.argument(case)?, self.argument(then)?));
-                }
-                if default.is_some() {
-                    branches.push((always_true(), self.argument(default)?));
-                }
-                Ok(Expression::Switch(branches))
-            }
-            b"$let" | b"$map" | b"$filter" | b"$reduce" => self.binding_operator(operator),
-            b"$regexMatch" => self.regex_match(operator),
+            b"$switch" => self.parse_switch(operator),
+            b"$let" => self.parse_let(operator),
+            b"$map" => self.parse_map(operator),
+            b"$filter" => self.parse_filter(operator),
+            b"$reduce" => self.parse_reduce(operator),
+            b"$regexMatch" => self.parse_regex_match(operator),
             // Drawing a number rejects `$rand` at once in a context without random numbers.
             b"$rand" => self.context.random().and_then(|_| self.call(operator)),
             _ => self.call(operator),
         }
     }
 
-    /// An operator that binds variables.
-    fn binding_operator(&mut self, operator: Element<'_>) -> Result<Expression> {
-        let item_name =
-            |name: Option<Element<'_>>| variable_name(name.map_or(b"this", |name| name.text().unwrap_or_default()));
-        match operator.name {
-            b"$let" => {
-                let [variables, body] = named_arguments(operator, ["vars", "in"], 2)?;
-                let mut names = Vec::new();
-                let mut values = Vec::new();
-                for variable in members(variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_argument)?)? {
-                    names.push(variable_name(variable.name)?);
-                    values.push(self.expression(variable)?);
-                }
-                Ok(Expression::Let(values, Box::new(self.body(names, body)?)))
-            }
-            b"$map" => {
-                let [input, body, name] = named_arguments(operator, ["input", "in", "as"], 2)?;
-                Ok(Expression::Map(Box::new([
-                    self.argument(input)?,
-                    self.body(vec![item_name(name)?], body)?,
-                ])))
-            }
-            b"$filter" => {
-                let [input, body, name, limit] = named_arguments(operator, ["input", "cond", "as", "limit"], 2)?;
-                let body = self.body(vec![item_name(name)?], body)?;
-                Ok(Expression::Filter(Box::new([
-                    self.argument(input)?,
-                    self.argument(limit)?,
-                    body,
-                ])))
-            }
-            // Only `$reduce` is left.
-            _ => {
-                let [input, initial, body] = named_arguments(operator, ["input", "initialValue", "in"], 3)?;
-                let body = self.body(vec![b"value".to_vec(), b"this".to_vec()], body)?;
-                Ok(Expression::Reduce(Box::new([
-                    self.argument(input)?,
-                    self.argument(initial)?,
-                    body,
-                ])))
-            }
+    fn parse_switch(&mut self, operator: Element<'_>) -> Result<Expression> {
+        let [branch_list, default] = named_arguments(operator, ["branches", "default"], 1)?;
+        let branch_list = branch_list.ok_or_else(|| missing_argument(operator, "branches"))?;
+
+        let mut branches = Vec::new();
+        for branch in list(branch_list)? {
+            // Errors quote the name, which would otherwise be an index of the array.
+            let branch = Element {
+                name: b"a branch of $switch",
+                ..branch
+            };
+            let [case, then] = named_arguments(branch, ["case", "then"], 2)?;
+            branches.push((self.argument(case)?, self.argument(then)?));
         }
+        if default.is_some() {
+            branches.push((always_true(), self.argument(default)?));
+        }
+        Ok(Expression::Switch(branches))
     }
 
-    fn regex_match(&mut self, operator: Element<'_>) -> Result<Expression> {
+    fn parse_let(&mut self, operator: Element<'_>) -> Result<Expression> {
+        let [variables, body] = named_arguments(operator, ["vars", "in"], 2)?;
+        let variables = variables.ok_or_else(|| missing_argument(operator, "vars"))?;
+
+        let mut names = Vec::new();
+        let mut values = Vec::new();
+        for variable in members(document_argument(variables)?)? {
+            names.push(variable_name(variable.name)?);
+            values.push(self.expression(variable)?);
+        }
+        Ok(Expression::Let(values, Box::new(self.body(names, body)?)))
+    }
+
+    fn parse_map(&mut self, operator: Element<'_>) -> Result<Expression> {
+        let [input, body, name] = named_arguments(operator, ["input", "in", "as"], 2)?;
+        Ok(Expression::Map {
+            input: Box::new(self.argument(input)?),
+            body: Box::new(self.body(vec![item_name(name)?], body)?),
+        })
+    }
+
+    fn parse_filter(&mut self, operator: Element<'_>) -> Result<Expression> {
+        let [input, condition, name, limit] = named_arguments(operator, ["input", "cond", "as", "limit"], 2)?;
+        Ok(Expression::Filter {
+            condition: Box::new(self.body(vec![item_name(name)?], condition)?),
+            input: Box::new(self.argument(input)?),
+            limit: Box::new(self.argument(limit)?),
+        })
+    }
+
+    fn parse_reduce(&mut self, operator: Element<'_>) -> Result<Expression> {
+        let [input, initial, body] = named_arguments(operator, ["input", "initialValue", "in"], 3)?;
+        Ok(Expression::Reduce {
+            body: Box::new(self.body(vec![b"value".to_vec(), b"this".to_vec()], body)?),
+            input: Box::new(self.argument(input)?),
+            initial: Box::new(self.argument(initial)?),
+        })
+    }
+
+    fn parse_regex_match(&mut self, operator: Element<'_>) -> Result<Expression> {
         let [input, regex, options] = named_arguments(operator, ["input", "regex", "options"], 2)?;
         let (Expression::Constant(regex), Expression::Constant(options)) =
             (self.argument(regex)?, self.argument(options)?)
@@ -194,6 +209,7 @@ impl<'a> Parser<'a> {
         Ok(Expression::Matches(Box::new(self.argument(input)?), Box::new(pattern)))
     }
 
+    /// Parses an operator from the table [`OPERATORS`].
     fn call(&mut self, operator: Element<'_>) -> Result<Expression> {
         let Some((name, arguments, function)) = OPERATORS.iter().find(|(name, ..)| name.as_bytes() == operator.name)
         else {
@@ -226,7 +242,8 @@ impl<'a> Parser<'a> {
             arguments.push(if argument.is_none() {
                 expression
             } else if name.starts_with("on") {
-                // `onNull` and `onError` are wrapped: see `Arguments::Named`.
+                // `onNull` and `onError` may yield the missing value as their result. A document around it tells that from an
+                // option that was left out.
                 Expression::Document(vec![(b"value".to_vec(), expression)])
             } else {
                 Expression::IfNull(vec![expression, Expression::Constant(Value::null())])
@@ -268,6 +285,19 @@ impl<'a> Parser<'a> {
         let body = self.argument(body);
         self.variable_names.truncate(outer);
         body
+    }
+}
+
+/// The condition of a last branch, such as `else` or `default`.
+fn always_true() -> Expression {
+    Expression::Constant(true.into())
+}
+
+/// The name of the variable for each item, from the argument `as`.
+fn item_name(argument: Option<Element<'_>>) -> Result<Vec<u8>> {
+    match argument {
+        Some(name) => variable_name(name.text().unwrap_or_default()),
+        None => Ok(b"this".to_vec()),
     }
 }
 

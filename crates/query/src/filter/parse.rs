@@ -1,4 +1,12 @@
-//! Parses filters.
+//! Parses filters into the clauses, conditions and predicates that `filter.rs` defines.
+//!
+//! ```text
+//! {a: {$gt: 1, $ne: 5}, b: 2}     `clause`: a whole filter
+//!     {$gt: 1, $ne: 5}            `operators`: all conditions on one path
+//!      $gt: 1                     `operator`: one of them
+//! ```
+//!
+//! Equality, `$in` and regular expressions all become `Predicate::In`, and `$ne` and `$nin` its negation.
 
 use std::cmp::Ordering;
 
@@ -220,6 +228,7 @@ impl<'a> Parser<'a> {
         !self.context.is_version_at_least(8, 0)
     }
 
+    /// The key by which a value is compared under the collation.
     fn operand(&self, value: Element<'_>) -> Result<Bounds> {
         if value.kind == kind::UNDEFINED {
             return Err(invalid(

@@ -1,4 +1,7 @@
-//! Parses projections.
+//! Parses a projection into a tree of rules. `{"a.b": 1}` and `{a: {b: 1}}` give the same tree.
+//!
+//! A projection is an *inclusion*, which drops the fields that it does not name, or an *exclusion*, which keeps them. If any
+//! field turns out to be an expression, the tree is discarded, and [`Computed`] parses the whole projection.
 
 use headwater_model::limits;
 use headwater_oplog::raw::{Element, kind};
@@ -16,13 +19,13 @@ pub(super) fn projection(specification: &[u8], context: &Context) -> Result<Form
         parts: 0,
         is_inclusion: None,
         has_slice: false,
-        computes: false,
+        has_expression: false,
         elem_match_fields: Vec::new(),
     };
     let mut rules = Rules::new();
     parser.fields(specification, &mut rules)?;
 
-    if parser.computes {
+    if parser.has_expression {
         if parser.has_slice || !parser.elem_match_fields.is_empty() {
             let what = "a computed field beside $slice or $elemMatch";
             return Err(unsupported(what, "use the expressions $slice and $filter"));
@@ -52,7 +55,7 @@ struct Parser<'a> {
     /// Whether the fields other than `_id` are included or excluded.
     is_inclusion: Option<bool>,
     has_slice: bool,
-    computes: bool,
+    has_expression: bool,
     elem_match_fields: Vec<String>,
 }
 
@@ -154,7 +157,7 @@ impl Parser<'_> {
 
     /// Notes that the projection has an expression, so that [`Computed`] parses all of it again. Returns a placeholder.
     fn mark_computed(&mut self) -> Rule {
-        self.computes = true;
+        self.has_expression = true;
         Rule::Include
     }
 
@@ -163,6 +166,7 @@ impl Parser<'_> {
     }
 }
 
+/// Parses `$slice`: `3` keeps the first three elements, `-3` the last three, and `[1, 3]` three after the first.
 fn slice(operator: Element<'_>) -> Result<Rule> {
     let listed = operator.array().map_or(Ok(Vec::new()), members)?;
     let listed: Vec<_> = listed.into_iter().map(value::truncated).collect();

@@ -1,4 +1,13 @@
 //! The changes on one level of a document.
+//!
+//! A diff has *sections*: `d` deletes fields, `u` updates them in place, `i` inserts them at the end, `b` patches binary values,
+//! and `s` followed by the name of a field has the diff for the document or array in that field.
+//!
+//! ```text
+//! document  {a: 1, b: 2, c: {x: 3}}
+//! diff      {d: {a: false}, u: {b: 5}, i: {e: 6}, sc: {u: {x: 4}}}
+//! result    {b: 5, c: {x: 4}, e: 6}
+//! ```
 
 use std::cell::Cell;
 
