@@ -224,6 +224,7 @@ impl<'a> Activity<'a> {
         })
     }
 
+    /// The mark of a single change. It also remembers the `_id` for the next change of the series, and the time of an insert.
     fn mark_of(&mut self, event: &Event, series_id: usize, written: Written) -> Mark {
         let key = match &event.detail {
             Detail::Document(key, _) => key.as_bytes(),
@@ -303,6 +304,7 @@ impl<'a> Activity<'a> {
         for series in &mut self.series {
             series.marks.sort_by_key(|mark| mark.first);
 
+            // The times are made to ascend with the positions, so that both can be searched by bisection.
             let mut time = 0;
             for mark in &mut series.marks {
                 mark.begin = mark.begin.max(time);
@@ -513,16 +515,16 @@ fn coarsen(marks: &mut Vec<Mark>, cuts: &[Ts]) -> usize {
     let before = marks.len();
     let newest = marks.split_off(before - before / 4);
 
-    let mut length = 1;
-    while marks.len() > before / 2 && length <= Millis::from(u32::MAX) {
+    let mut max_duration = 1;
+    while marks.len() > before / 2 && max_duration <= Millis::from(u32::MAX) {
         marks.dedup_by(|next, mark| {
-            let is_merged = next.end - mark.begin <= length && can_merge(mark, next, cuts);
+            let is_merged = next.end - mark.begin <= max_duration && can_merge(mark, next, cuts);
             if is_merged {
                 mark.absorb(next);
             }
             is_merged
         });
-        length *= 2;
+        max_duration *= 2;
     }
 
     marks.extend(newest);

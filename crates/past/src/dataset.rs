@@ -31,6 +31,7 @@ pub struct Dataset {
     pub doubts: Vec<String>,
     /// Other warnings about the instant of a cluster.
     pub remarks: Vec<String>,
+    /// The replica set, or the config servers and the shards.
     pub(super) members: Vec<Arc<PointInTimeData>>,
     collections: BTreeMap<Namespace, Vec<Part>>,
     /// In a cluster, the indexes that any part of a collection has.
@@ -105,6 +106,7 @@ impl Dataset {
         }
     }
 
+    /// Adds a replica set whose collections are not sharded.
     fn add(&mut self, data: Arc<PointInTimeData>, is_shown: impl Fn(&Namespace) -> bool) {
         for collection in data.head().collections().filter(|found| is_shown(found.namespace())) {
             let parts = self.collections.entry(collection.namespace().clone()).or_default();
@@ -305,7 +307,8 @@ impl InOrder<'_> {
             let (part, scan) = &mut self.scans[shard];
             while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
                 let position = (key, shard);
-                if self.after.as_ref() < Some(&position) && part.owns(&document)? {
+                let is_new = self.after.as_ref().is_none_or(|after| *after < position);
+                if is_new && part.owns(&document)? {
                     self.next.insert(position, document);
                     break;
                 }

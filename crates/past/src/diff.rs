@@ -1,4 +1,7 @@
 //! Compares two instants of a deployment. Collections are paired by name, documents by `_id`.
+//!
+//! The trees of the two instants give *candidates*: the keys at which they may differ. Each candidate is then read from both
+//! instants, across all shards, and compared. Candidates are taken in groups, so that their blocks can be read ahead.
 
 use std::collections::BTreeSet;
 
@@ -135,7 +138,7 @@ impl<'a> Differences<'a> {
             && let Some(key) = self.candidates.next().await.map_err(unreadable)?
         {
             tokio::task::coop::consume_budget().await;
-            if self.resume_after.as_ref() < Some(&key) {
+            if self.resume_after.as_ref().is_none_or(|last| *last < key) {
                 self.upcoming.push(&key);
             }
         }
@@ -237,6 +240,7 @@ pub(super) fn choose_collections<'a>(
     let Some(first) = lacking.first() else {
         return Ok((chosen, None));
     };
+    // With nothing left to compare, the lack is an error.
     if chosen.is_empty() {
         require(first)?;
     }

@@ -2,6 +2,9 @@
 //!
 //! The oplog has no old values. In this order, one pass over the collection at the begin of the replay gives the document
 //! before and after each change, and reads each block at most once.
+//!
+//! A [`Journal`] collects the changes as *steps*, and sorts them into [`Histories`]. Their reader has two levels: `next_document`
+//! moves to a document, and `next_step` or `next_commit` then give its changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use super::check_memory;
 use super::replay::{Detail, Event, Origin};
 use super::spool::{Rows, Sorted, Spool};
 
+/// An encoded step has the index of its operation in this list.
 const OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operation::Delete];
 /// A sort key has the UUID of the collection, the key of the document, and the time.
 const UUID_BYTES: usize = 16;
@@ -78,12 +82,8 @@ impl Step {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.record.weight());
-        out.push(
-            OPERATIONS
-                .iter()
-                .take_while(|operation| **operation != self.operation)
-                .count() as u8,
-        );
+        let earlier_operations = OPERATIONS.iter().take_while(|operation| **operation != self.operation);
+        out.push(earlier_operations.count() as u8);
         out.push(self.is_candidate.into());
         out.put_u32(self.name as u32);
         out.put_u32(self.member);
@@ -162,8 +162,11 @@ impl Journal {
             self.renamed.insert(collection, Continuation::always(collection));
         }
 
-        let continuation = self.followed.get(&collection).filter(|next| at > next.after);
-        let Some(collection) = continuation.map_or(Some(collection), |next| next.of) else {
+        let filed_under = match self.followed.get(&collection) {
+            Some(continuation) if at > continuation.after => continuation.of,
+            _ => Some(collection),
+        };
+        let Some(collection) = filed_under else {
             return Ok(());
         };
 
@@ -250,13 +253,16 @@ impl Reader<'_> {
     pub async fn next_document(&mut self, collection: CollectionUuid) -> Result<Option<DocumentKey>, RequestError> {
         self.ahead.clear();
         let previous = self.prefix.take();
+        // This skips the rows of earlier collections, and the unread ones of the previous document.
         while let Some(key) = self.rows.peek().await? {
             let prefix = key.slice(..key.len() - TIME_BYTES);
             if prefix[..UUID_BYTES] > collection.0[..] {
                 break;
             }
             if prefix.starts_with(&collection.0) && previous.as_ref() != Some(&prefix) {
-                return Ok(Some(DocumentKey(self.prefix.insert(prefix).slice(UUID_BYTES..))));
+                let document_key = DocumentKey(prefix.slice(UUID_BYTES..));
+                self.prefix = Some(prefix);
+                return Ok(Some(document_key));
             }
             self.rows.next().await?;
         }
@@ -301,6 +307,7 @@ impl Reader<'_> {
         Ok(keys)
     }
 
+    /// The next step of the current document that is not in `ahead` yet.
     async fn read(&mut self) -> Result<Option<Step>, RequestError> {
         let Some(prefix) = &self.prefix else { return Ok(None) };
         let row = self.rows.next_with(prefix).await?;

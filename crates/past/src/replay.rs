@@ -1,5 +1,14 @@
 //! The changes in a stretch of oplog, one by one, as users made them: transactions when they commit, collections by the
 //! names that they had then, and with a mark on what a migration between shards wrote.
+//!
+//! Begin with [`Replay::next`]. It drains three levels, and refills each from the one before:
+//!
+//! ```text
+//! slice of the oplog -> entries -> effects (a transaction has many) -> at most one event for each
+//! ```
+//!
+//! Effects name collections by UUID. So the replay keeps a head, to which it applies the changes of definitions, and which gives
+//! the names and options at each moment. The head gets changes of documents only for the one key that is followed, if any.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -195,11 +204,13 @@ pub struct Replay<'a> {
     position: Optime,
     /// The instant that shows the current entry.
     visible_at: Ts,
+    /// This and the next two fields describe the current entry; see those of [`Event`].
     millisecond: u16,
     origin: Option<Origin>,
     is_migration: bool,
     /// The effects of the current entry that are not applied yet.
     effects: VecDeque<Effect>,
+    /// With `renames`, this collects the [`Actions`].
     databases: DroppedDatabases,
     renames: Renames,
     /// The dropped collections whose documents the backup lacked.
@@ -211,7 +222,7 @@ pub struct Replay<'a> {
     /// Warnings are only about changes after this position.
     warns_after: Ts,
     /// The filter that was last warned of.
-    filter: Option<NamespaceFilter>,
+    warned_filter: Option<NamespaceFilter>,
 }
 
 impl<'a> Replay<'a> {
@@ -244,7 +255,7 @@ impl<'a> Replay<'a> {
             out,
             warns_of: &interest.namespaces,
             warns_after: Ts::ZERO,
-            filter: None,
+            warned_filter: None,
             head,
         }
     }
@@ -326,6 +337,7 @@ impl<'a> Replay<'a> {
         }
     }
 
+    /// A document of the head; `None` without a key.
     async fn get(&mut self, uuid: CollectionUuid, key: Option<&DocumentKey>) -> Result<Option<Bytes>, RequestError> {
         let Some(key) = key else { return Ok(None) };
         self.head.get(uuid, key).await.map_err(unreadable)
@@ -349,6 +361,7 @@ impl<'a> Replay<'a> {
         Ok(true)
     }
 
+    /// Makes an entry the current one, and queues its effects.
     fn read_entry(&mut self, bytes: &Bytes) -> Result<(), RequestError> {
         let entry = Entry::read(bytes).map_err(RequestError::internal)?;
         self.position = entry.position;
@@ -403,6 +416,7 @@ impl<'a> Replay<'a> {
         }
 
         let event = self.event(operation, uuid, &effect);
+        // Only an event needs the document afterwards, so without one the key is dropped and nothing is read.
         let key = if event.is_some() { key.cloned() } else { None };
         let before = self.get(uuid, key.as_ref()).await?;
         let after = match &effect {
@@ -422,16 +436,17 @@ impl<'a> Replay<'a> {
         Ok(event.map(|event| Event { after, ..event }))
     }
 
+    /// Warns that the backup lacks changes of a collection, unless the last warning was about the same filter.
     async fn warn_of_omission(&mut self, uuid: CollectionUuid) -> Result<(), RequestError> {
         let is_wanted = self
             .head
             .collection(uuid)
             .is_some_and(|found| self.warns_of.contains(found.namespace()) && self.position.ts > self.warns_after);
-        if !is_wanted || self.filter.as_ref() == Some(self.head.filter()) {
+        if !is_wanted || self.warned_filter.as_ref() == Some(self.head.filter()) {
             return Ok(());
         }
 
-        let filter = self.filter.insert(self.head.filter().clone());
+        let filter = self.warned_filter.insert(self.head.filter().clone());
         let reason = match self.head.collection(uuid).map(Collection::namespace) {
             Some(name) if name.is_optional() => format!("the agent was not allowed to read {name}"),
             _ => format!("the filter of the backup kept {filter}"),

@@ -64,6 +64,7 @@ impl Steps<'_> {
                 self.prefetch = ByKey::prefetch(&[reader], self.differences.upcoming()).await;
             }
 
+            // The document is rewound only if it still is as the mistake has left it.
             let after_mistake = reader.get_from(&mut self.prefetch, &difference.key).await?;
             is_undone = match &difference.after {
                 Some(present) => after_mistake.contains(present),
@@ -179,6 +180,7 @@ impl Rewind {
         ));
 
         while let Some((difference, is_undone)) = steps.next().await? {
+            // The counts are those of the rewind's own writes: it deletes what was inserted since, and inserts what was deleted.
             match difference.operation() {
                 _ if !is_undone => view.kept += 1,
                 Operation::Insert => view.delete += 1,

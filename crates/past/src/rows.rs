@@ -64,8 +64,8 @@ pub(crate) fn rows(
     is_folded: bool,
     limit: usize,
 ) -> Table {
-    let mut all = partition(activity, &parts(activity, judgement, is_folded), is_folded);
-    all.sort_by_cached_key(|row| {
+    let mut pending = partition(activity, &parts(activity, judgement, is_folded), is_folded);
+    pending.sort_by_cached_key(|row| {
         let is_of_catalog = matches!(
             activity.kind(row.mark_ids[0]).operation,
             Operation::Drop | Operation::Rename
@@ -79,16 +79,16 @@ pub(crate) fn rows(
             first,
         ))
     });
-    let left_out = all.len().saturating_sub(limit);
-    all.truncate(limit);
+    let left_out = pending.len().saturating_sub(limit);
+    pending.truncate(limit);
 
     let mut rows = Vec::new();
-    while let Some(mut row) = all.pop() {
+    while let Some(mut row) = pending.pop() {
         let id = ChangeSet::of(activity, &row.mark_ids.iter().copied().collect(), &BTreeSet::new());
         if id.is_none() && row.mark_ids.len() > 1 {
             // The changes alternate with others too often for one id.
             let mark_ids = row.mark_ids.split_off(row.mark_ids.len() / 2);
-            all.extend([
+            pending.extend([
                 Row {
                     mark_ids,
                     part: row.part,
@@ -211,6 +211,7 @@ fn common<T: PartialEq>(marks: &[&Mark], value: impl Fn(&Mark) -> T) -> Option<T
     marks.iter().all(|mark| value(mark) == first).then_some(first)
 }
 
+/// A row as users see it, still without its id, its incident and its selection. The API calls every row a `Burst`.
 fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
     let mark_id = row.mark_ids[0];
     let kind = activity.kind(mark_id);
@@ -263,9 +264,9 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
 /// Whether a row has many changes, and all between two pauses are those of a queue.
 fn is_queue_work(activity: &Activity<'_>, row: &Row) -> bool {
     let marks = Vec::from_iter(activity.marks(&row.mark_ids));
-    let mut shifts = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
+    let mut periods = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
     activity.span(&row.mark_ids).count >= MASS_CHANGE
-        && shifts.all(|shift| is_queue(&activity.series[row.mark_ids[0].series], shift))
+        && periods.all(|period| is_queue(&activity.series[row.mark_ids[0].series], period))
 }
 
 /// Whether the search has no other change with the kind, the session and the time of a row.

@@ -1,4 +1,9 @@
 //! Searches a backup for changes: replays it into an [`Activity`], and makes rows and incidents of that.
+//!
+//! 1. A replay records the changes of the searched time. To find incidents, it also reads the history before that.
+//! 2. If the request has a filter or wants an example, a second replay follows the documents.
+//! 3. A first judgement shows which further evidence would help: the same time of the day before, or some documents.
+//! 4. The judgement is repeated with that evidence, and the changes are divided into rows.
 
 mod documents;
 
@@ -59,6 +64,7 @@ struct Search<'a> {
     request: &'a ChangesRequest,
     selector: &'a Selector,
     runs: &'a Runs,
+    /// The searched time begins after this position.
     since: Ts,
     out: &'a Lines,
 }
@@ -149,6 +155,7 @@ impl<'a> Search<'a> {
         Ok((activity, Scope::Searched))
     }
 
+    /// Replays a window into a new activity, and marks the deletions that TTL indexes explain.
     async fn read_activity(&self, window: &Window, scope: Scope) -> Result<Activity<'a>, RequestError> {
         let [begin, end] = ends(window);
         let everything = Interest::everything();
@@ -172,6 +179,7 @@ impl<'a> Search<'a> {
                 }
 
                 let is_recent = event.at > self.since;
+                // If documents decide, `mark_matching` marks the searched changes later.
                 let is_searched = is_recent && is_listed && !self.reads_documents() && self.selector.admits(&event);
                 activity.add(&event, is_searched, cause(&event, &replay))?;
                 if is_recent && event.may_be_automatic_deletion() && replay.expires(event.collection) {

@@ -2,6 +2,9 @@
 //!
 //! The oplog has neither the statement nor its filter, and an `updateMany` has no session. So the usual mistake has no id, and
 //! is selected by its shape: the paths that it wrote, and the lack of a session.
+//!
+//! A change passes three tests: `lists` (in a search) or `follows` (in an undo) looks at its collection, `admits` at its oplog
+//! entry, and `matches` at its document.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +27,7 @@ use super::runs::RunId;
 /// A shard logs its part of a transaction within this time of the commit, also after an election.
 const LOGGED_WITHIN_SECONDS: u32 = 300;
 
+/// The value of `--session`.
 #[derive(Clone, Copy, Debug)]
 enum Sessions {
     Without,

@@ -104,6 +104,10 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
+    /// Writes the units in batches. A failed batch goes back to the front of `waiting`, and the next one is half as large.
+    ///
+    /// A single unit that keeps meeting other writers ends as `Busy`, and one that the server rejects waits for the next round.
+    /// Too many transient errors in a row end the whole run.
     async fn run(
         &mut self,
         units: &Sorted,
@@ -115,7 +119,7 @@ impl Round<'_> {
         let mut batch_limit = limits::WRITE_BATCH_FIRST_DOCUMENTS;
         // The attempts since the last outcome that met another writer, and those that had a transient error.
         let mut contended = 0;
-        let mut failed = 0;
+        let mut transient_errors = 0;
 
         loop {
             let mut batch = self.next_batch(&mut waiting, &mut rows, batch_limit).await?;
@@ -147,11 +151,11 @@ impl Round<'_> {
             }
 
             contended += u32::from(batch.len() == 1 && matches!(attempt, Err(TransactionError::Contended)));
-            failed += u32::from(matches!(attempt, Err(TransactionError::Transient(_))));
+            transient_errors += u32::from(matches!(attempt, Err(TransactionError::Transient(_))));
             let outcomes = match (attempt, &batch[..]) {
                 (Ok(outcomes), _) => outcomes,
                 (Err(TransactionError::Fatal(error)), _) => return Err(error),
-                (Err(TransactionError::Transient(error)), _) if failed == limits::WRITE_ATTEMPTS => {
+                (Err(TransactionError::Transient(error)), _) if transient_errors == limits::WRITE_ATTEMPTS => {
                     return Err(error);
                 }
                 (Err(TransactionError::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
@@ -160,13 +164,13 @@ impl Round<'_> {
                 (Err(TransactionError::Rejected(reason, _)), [unit]) => self.reject(unit, &reason).await?,
                 (Err(_), _) => {
                     waiting = batch.into_iter().chain(waiting).collect();
-                    tokio::time::sleep(PAUSE * (contended + failed)).await;
+                    tokio::time::sleep(PAUSE * (contended + transient_errors)).await;
                     continue;
                 }
             };
 
             contended = 0;
-            failed = 0;
+            transient_errors = 0;
             self.record(&batch, outcomes, purpose).await?;
         }
     }
@@ -216,7 +220,8 @@ impl Round<'_> {
         purpose.report().await
     }
 
-    /// Writes a batch without a transaction if it has only plain inserts. Returns the units that need a transaction after all.
+    /// Writes a batch without a transaction, and returns the units that need one after all. Returns `None`, and writes nothing,
+    /// unless the batch has only plain inserts.
     async fn try_plain_inserts(
         &mut self,
         batch: &mut Vec<Unit>,

@@ -120,6 +120,7 @@ impl Orders {
 
             let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
             retry_if_expired(|| async {
+                // A follower that continues at the mark of its target loads nothing, so it needs only a point in time.
                 let plan = match following.as_ref().and_then(|following| following.mark) {
                     Some(_) => self.point_only(&request).await?,
                     None => self.plan_to_start(&request).await?,
@@ -213,6 +214,7 @@ impl Orders {
             .inspect_target(request, level, &self.ctx.host, &mut view);
         let possible_source_of = match inspection.await? {
             Some(target) => self.surroundings.identify(&target, &mut view).await,
+            // No server has answered, so nothing shows that the target is not the source.
             None => Some(self.name.clone()),
         };
         rules::protect_source(request, &view, possible_source_of.as_ref())?;

@@ -6,6 +6,7 @@
 //! 3. Of groups that overlap, one is kept.
 //!
 //! Selecting too much takes back good writes, while a left row only asks the user. So whatever is in doubt becomes a left row.
+//! The header of `incidents` defines the terms.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,8 +93,8 @@ impl<'a> Precedents<'a> {
         let mut taken = MarkIds::new();
         groups.retain(|group| {
             let suspect_marks = || group.suspects.iter().flat_map(|suspect| &suspect.mark_ids);
-            let is_new =
-                2 * suspect_marks().filter(|mark_id| taken.contains(mark_id)).count() <= suspect_marks().count();
+            let taken_count = suspect_marks().filter(|mark_id| taken.contains(mark_id)).count();
+            let is_new = 2 * taken_count <= suspect_marks().count();
             if is_new {
                 taken.extend(&group.selected);
             }
@@ -388,9 +389,11 @@ impl<'a> Precedents<'a> {
     fn is_between_deletions(&self, mark_id: MarkId, suspects: &[Suspect<'a>]) -> bool {
         let kind = self.activity.kind(mark_id);
         let series = &self.activity.series[mark_id.series];
+        // The first change of this kind since the incident began, or this one if it is earlier.
         let earlier = series.marks.partition_point(|mark| mark.first < suspects[0].span.first);
         let first_insert = &series.marks[earlier.min(mark_id.mark)];
 
+        // The deletions must surround that insert, and remove a document that was inserted no earlier.
         kind.operation == Operation::Insert
             && self.frequency_of_kind(mark_id.series, suspects[0].span.begin) != Frequency::Usual
             && suspects.iter().any(|suspect| {

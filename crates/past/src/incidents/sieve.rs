@@ -5,6 +5,7 @@
 //!
 //! Each `keep_by_…` method tries one such criterion, the most reliable first. None may remove much more than traffic can have
 //! written. Changes that are removed without certainty are recorded in [`Burst::doubtful`].
+//! The header of `incidents` defines the terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,7 @@ use crate::kind::{Traits, WHOLE};
 
 impl Precedents<'_> {
     /// Makes a burst of the marks of a segment, by taking the traffic out.
+    /// A segment that is not `is_distinct` from the traffic is kept whole.
     pub fn sieve_burst(&self, mark_ids: &[MarkId], is_distinct: bool) -> Burst {
         let mut burst = Burst {
             mark_ids: mark_ids.to_vec(),
@@ -136,6 +138,7 @@ impl Sieve<'_> {
     /// Keeps the time in which one date was written. A statement writes the same date everywhere, and other requests their own.
     fn keep_by_date(&mut self) {
         let marks = self.precedents.marks(&self.burst.mark_ids);
+        // If nearly all changes have written the same dates, the middle one is taken to have them. 0 means no date.
         let dates = marks[marks.len() / 2].dates;
         let time = Span::of(marks.iter().copied().filter(|mark| mark.dates == dates)).widened(BULK_GAP);
         let is_common_date =
@@ -233,10 +236,10 @@ impl Sieve<'_> {
         if value == 0 || 2 * count <= self.burst.span.count {
             return false;
         }
-        let earlier = self.past.iter().filter(|mark| value_of(mark) == value).count();
+        let earlier_with_value = self.past.iter().filter(|mark| value_of(mark) == value).count();
 
         // Where the traffic mostly writes that value too, its other values must explain those of the burst.
-        let share_of_others = 1.0 - earlier as f64 / self.past.len().max(1) as f64;
+        let share_of_others = 1.0 - earlier_with_value as f64 / self.past.len().max(1) as f64;
         let others = (self.burst.span.count - count) as f64;
         let explained = (BURST_FACTOR * share_of_others * self.expected_traffic()).ceil();
         if share_of_others < 0.5 && others > explained.min(count as f64 / BURST_FACTOR) {
@@ -250,7 +253,7 @@ impl Sieve<'_> {
         let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
 
         // No value is known to be new among replacements, since the documents of earlier ones were not read.
-        let is_new = earlier == 0 && self.past.len() >= SAMPLE_MIN && !self.is_of_replacements();
+        let is_new = earlier_with_value == 0 && self.past.len() >= SAMPLE_MIN && !self.is_of_replacements();
         self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
     }
 
@@ -269,6 +272,7 @@ impl Sieve<'_> {
 
         let has_traffic = self.usual_gap.is_some() || self.is_of_unknown_application();
         let stray_max = if has_traffic { CHANGES_PER_REQUEST } else { 1 };
+        // The burst is cut at its long gaps, and the pieces that are no larger than one request are removed.
         let pieces = mark_ids.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
         let mut kept = Vec::from_iter(
             pieces
@@ -371,6 +375,7 @@ impl Sieve<'_> {
             return false;
         }
 
+        // The removal was allowed only by the slack of one change above, so it is not certain.
         if taken_out > BURST_FACTOR * expected {
             self.burst.doubtful.extend(others);
         }

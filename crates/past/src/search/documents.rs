@@ -1,5 +1,8 @@
 //! The steps of a search that need documents. The oplog has no old values, so each follows the documents from where a
 //! stretch begins.
+//!
+//! All three work alike: they replay the stretch of one replica set into a journal, in which the changes of interest are
+//! *candidates*. `visit_candidates` then gives each candidate with its document before and after the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +24,9 @@ use crate::kind::Kind;
 use crate::replay::Interest;
 use crate::selector::concerns_user_data;
 use crate::stretches::Stretch;
+
+/// The member's number in a journal that has only one replica set.
+const ONLY_MEMBER: u32 = 0;
 
 impl Search<'_> {
     /// Marks the changes whose documents meet the filters, and returns one of them.
@@ -44,7 +50,7 @@ impl Search<'_> {
                 let is_chosen = event.is_in(&self.selector.namespaces);
                 if is_chosen || journal.follows(event.collection) {
                     let is_candidate = is_chosen && self.selector.admits(&event);
-                    journal.add(event, 0, is_candidate).await?;
+                    journal.add(event, ONLY_MEMBER, is_candidate).await?;
                 }
             }
 
@@ -98,7 +104,7 @@ impl Search<'_> {
                 rules.insert((event.collection, event.at), replay.expiry(event.collection));
             }
             let is_candidate = event.may_be_automatic_deletion();
-            journal.add(event, 0, is_candidate).await?;
+            journal.add(event, ONLY_MEMBER, is_candidate).await?;
         }
 
         self.visit_candidates(member, stretch, &journal.finish(), |change| {
@@ -133,7 +139,7 @@ impl Search<'_> {
                 && let Some(event) = replay.next().await?
             {
                 let count = counts.entry(event.collection).or_default();
-                // One mass change must leave room for its relatives.
+                // A mass change in one collection must leave room for the related changes in others.
                 let has_room = *count < limits::INCIDENT_DOCUMENTS_MAX / 4;
                 if has_room
                     && event.operation.is_of_document()
@@ -143,7 +149,7 @@ impl Search<'_> {
                     *count += 1;
                     *room -= 1;
                     let is_candidate = !event.is_migration;
-                    journal.add(event, 0, is_candidate).await?;
+                    journal.add(event, ONLY_MEMBER, is_candidate).await?;
                 }
             }
             drop(replay);
@@ -207,6 +213,7 @@ impl Search<'_> {
                     }
 
                     previous = std::mem::replace(&mut before, after);
+                    // An insert begins a new document, to which the earlier versions do not belong.
                     if step.operation == Operation::Insert {
                         oldest = before.clone();
                         previous = before.clone();

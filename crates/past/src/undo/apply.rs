@@ -120,6 +120,7 @@ impl UndoPlan {
 
         for action in &self.catalog.last {
             match action.run(live, features).await {
+                // An index or a view that the server rejects becomes a conflict, and the undo goes on.
                 Err(error) if error.kind == RequestErrorKind::Conflict => {
                     undoing.view.definition_conflicts += 1;
                     undoing
@@ -161,10 +162,11 @@ impl Action {
             Action::View(view) => (Kind::View(view.clone()), None),
         };
 
+        // The result of `making` has `create`, the indexes and the expiry as separate commands.
         let plan = making(&Item::new(name.clone(), kind, data), name, features);
         let command = match self {
             Action::Index(_) => doc! { "createIndexes": &name.coll, "indexes": plan.indexes },
-            // The expiry is set at once, since `collMod` needs more than the role `readWrite`.
+            // The expiry is merged into `create`, since its own `collMod` needs more than the role `readWrite`.
             _ => plan
                 .create
                 .into_iter()
@@ -177,6 +179,7 @@ impl Action {
     }
 }
 
+/// Merges the documents that have changed since the plan, and corrects the plan's counts by the outcome of each write.
 struct Undoing<'a> {
     intent: &'a Intent,
     is_alone: &'a (dyn Fn() -> bool + Sync),

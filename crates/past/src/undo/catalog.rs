@@ -86,6 +86,7 @@ pub(super) struct Fate {
     pub name: Namespace,
     /// The name that this collection has at the end, unless the undo creates it.
     pub known_as: Option<Namespace>,
+    /// When the name lost its documents, the earliest first.
     pub drops: Vec<Dropped>,
     pub expiry: Expiry,
     /// Why they cannot be written.
@@ -186,6 +187,7 @@ impl<'a> Planner<'a> {
         selected.map(|(event, _)| event).collect()
     }
 
+    /// The event that created a collection within the history, with whether it is selected.
     fn creation(&self, uuid: CollectionUuid) -> Option<&'a (Event, bool)> {
         self.history
             .iter()
@@ -246,11 +248,13 @@ impl<'a> Planner<'a> {
     fn plan_drops(&mut self) -> Result<(), RequestError> {
         let mut by_name: BTreeMap<&Namespace, Vec<&Event>> = BTreeMap::new();
         for event in self.selected(Operation::Drop) {
+            // Several shards can log the drop of one collection. Only the first counts.
             if self.plan.fates.insert(event.collection, None).is_none() {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
 
+        // After a rename that stays, the changes of the collection no longer belong to its old name.
         for (uuid, event) in &self.kept_renames {
             self.plan.fates.insert(*uuid, None);
             let ignored = Continuation {
@@ -401,6 +405,7 @@ impl<'a> Planner<'a> {
         let name = &present.namespace;
         let options = &old.options;
         let mut validation = doc! { "validator": {}, "validationLevel": "strict", "validationAction": "error" };
+        // If only the validation differs, the advice can give the exact command. `validation` has the defaults for it.
         let [old_others, present_others] = [old, present].map(|collection| {
             let others = collection.options.clone().into_iter();
             Document::from_iter(others.filter(|(option, _)| !validation.contains_key(option)))
@@ -495,7 +500,8 @@ impl<'a> Planner<'a> {
     fn plan_other_definitions(&mut self) -> Result<(), RequestError> {
         use Operation::{Create, CreateIndex, DropIndex, Modify};
 
-        let mut dropped = Vec::new();
+        // Dropped indexes come first, so that one which was dropped and created again is not reported as surplus.
+        let mut rebuilt_indexes = Vec::new();
         let events = [DropIndex, CreateIndex, Modify, Create].map(|operation| self.selected(operation));
         for event in events.concat() {
             let Some(Some(fate)) = self.plan.fates.get(&event.collection).cloned() else {
@@ -508,8 +514,8 @@ impl<'a> Planner<'a> {
             let name = &fate.name;
             let indexes = event.redefined().map_or(&[][..], |redefined| &redefined.indexes);
             let present = self.present(event.collection)?;
-            let is_staying = self.kept_renames.contains_key(&event.collection);
-            let (Some(present), false) = (present, is_staying) else {
+            let keeps_new_name = self.kept_renames.contains_key(&event.collection);
+            let (Some(present), false) = (present, keeps_new_name) else {
                 self.add_conflict(
                     name,
                     format!(
@@ -528,15 +534,16 @@ impl<'a> Planner<'a> {
                 (DropIndex, _) => {
                     for index in definition_before(event)?.indexes.iter().filter(is_affected) {
                         self.plan_index(&present, index);
-                        dropped.push((event.collection, name_of(index)));
+                        rebuilt_indexes.push((event.collection, name_of(index)));
                     }
                 }
                 (CreateIndex, _) => {
                     let created = present.indexes.iter().filter(is_affected).map(name_of);
-                    for index in created.filter(|index| !dropped.contains(&(event.collection, index.clone()))) {
+                    for index in created.filter(|index| !rebuilt_indexes.contains(&(event.collection, index.clone()))) {
                         self.report_surplus_index(name, &index);
                     }
                 }
+                // `Modify`, which is a `collMod`.
                 _ => {
                     let old = definition_before(event)?;
                     self.compare_options(old, &present);

@@ -8,6 +8,12 @@
 //! | none yet | `{tier: "gold", visits: 1}` | `{tier: "gold", visits: 1}` |
 //! | selected | `{tier: "free", visits: 1}` | `{tier: "gold", visits: 1}` |
 //! | kept | `{tier: "free", visits: 2}` | `{tier: "gold", visits: 2}` |
+//!
+//! The write of a run is kept too, but `Course::keep` knows three special cases:
+//!
+//! * The run took back this same selection: a *repair*. If it reaches `wanted`, earlier conflicts are settled.
+//! * The run took back such a repair. That is the mistake again, so it moves only `present`.
+//! * The run took back a later mistake. That mistake and its undo cancel out, by means of a `Checkpoint`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -44,6 +50,7 @@ pub(super) struct Course<'a> {
     pub wanted: Option<Bytes>,
     /// Any version of it, for its `_id`.
     pub sample: Option<Bytes>,
+    /// The first conflict that is not settled.
     conflict: Option<Conflict>,
     /// Whether a change did not fit the document before it.
     pub is_ambiguous: bool,
@@ -60,6 +67,7 @@ pub(super) struct Course<'a> {
     pub is_replaced: bool,
     /// The runs that took the selected changes back.
     repairs: BTreeSet<RunId>,
+    /// For each run, the state before the first kept change in the time that it took back. A selected change clears them.
     checkpoints: BTreeMap<RunId, Checkpoint>,
     /// The number of changes that only the filters leave out.
     pub filtered: u64,
@@ -143,6 +151,7 @@ impl<'a> Course<'a> {
         Ok(())
     }
 
+    /// The document after a step. Also notes whether the step fits `before`.
     fn apply(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
         // An insert must find no document, and any other change must find one.
         self.is_ambiguous |= before.is_some() == (step.operation == Operation::Insert);

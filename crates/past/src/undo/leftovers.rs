@@ -60,6 +60,7 @@ struct Repeats {
 /// if they adjoin its selected deletions without a break.
 #[derive(Default)]
 struct Deletions {
+    /// The time of the last one.
     last: Millis,
     /// Whether a selected one came since the last break.
     has_selected: bool,
@@ -71,7 +72,9 @@ struct Deletions {
 
 impl Deletions {
     fn add(&mut self, time: Millis, is_selected: bool) {
-        if (time - std::mem::replace(&mut self.last, time)).abs() > STATEMENT_GAP {
+        let gap = (time - self.last).abs();
+        self.last = time;
+        if gap > STATEMENT_GAP {
             self.has_selected = false;
             self.pending = 0;
         }
@@ -109,6 +112,7 @@ pub(super) struct Leftovers<'a> {
     omitted: u64,
     repeats: BTreeMap<Kind, Repeats>,
     expiring: BTreeMap<CollectionUuid, Deletions>,
+    /// One for each left row in the id of the incident, in the same order.
     left_rows: Vec<LeftRow>,
 }
 
@@ -158,9 +162,11 @@ impl<'a> Leftovers<'a> {
         self.begin = self.begin.min(event.at);
 
         // The activity only serves a warning, so the plan goes on without it if memory is short.
-        if seconds_after < HISTORY_SECONDS {
-            self.activity
-                .take_if(|activity| activity.add(event, selected.is_some(), Cause::Client).is_err());
+        if seconds_after < HISTORY_SECONDS
+            && let Some(activity) = &mut self.activity
+            && activity.add(event, selected.is_some(), Cause::Client).is_err()
+        {
+            self.activity = None;
         }
 
         let is_decided = selected.is_some() || self.intent.selector.is_excepted(event);
@@ -278,8 +284,9 @@ impl<'a> Leftovers<'a> {
     pub fn findings(&mut self, filtered: u64) -> Findings {
         let mut findings = Findings::default();
         if let Some(id) = &self.intent.selector.incident {
-            // The replay may begin after changes that --since leaves out.
-            let omitted = (self.omitted + filtered).max((self.since > id.since).into());
+            // A later --since leaves out at least one change, which the replay may not have seen.
+            let cuts_beginning = self.since > id.since;
+            let omitted = (self.omitted + filtered).max(u64::from(cuts_beginning));
             if omitted > 0 {
                 findings.left.push(format!(
                     "changes of the incident that the other options leave out: at least {omitted}"
@@ -294,6 +301,7 @@ impl<'a> Leftovers<'a> {
         findings
     }
 
+    /// Reports each left row that has undecided changes, or that the replay has not seen and the user has not excluded.
     fn name_left_rows(&self, id: &ChangeSet, findings: &mut Findings) {
         for (row, found) in id.left.iter().zip(&self.left_rows) {
             let what = if !found.open.is_empty() {
@@ -310,17 +318,18 @@ impl<'a> Leftovers<'a> {
 
     /// Names the changes of the incident that its search could not see, because that began too late or ended too early.
     fn name_repeats(&self, id: &ChangeSet, findings: &mut Findings) {
-        let observed = (millis(id.since) - PAUSE - millis(self.begin)).max(1000);
-        let duration = millis(id.until) - millis(id.since) + 1000;
+        let observed_ms = (millis(id.since) - PAUSE - millis(self.begin)).max(1000);
+        let duration_ms = millis(id.until) - millis(id.since) + 1000;
 
         let mut before = 0;
         let mut after = 0;
         let mut later = 0;
         for (kind, repeats) in self.repeats.iter().filter(|(kind, _)| self.selected.contains_key(kind)) {
             if repeats.is_mixed {
-                let rate = repeats.earlier as f64 / observed as f64;
+                // Applications make such changes too, so only a clear excess over their earlier rate counts.
+                let rate = repeats.earlier as f64 / observed_ms as f64;
                 let threshold = MASS_CHANGE + (EXCESS_FACTOR * rate * PAUSE as f64) as u64;
-                findings.uncertain += (rate * duration as f64).ceil() as u64;
+                findings.uncertain += (rate * duration_ms as f64).ceil() as u64;
                 if repeats.just_before >= threshold {
                     before += repeats.just_before;
                 }

@@ -23,6 +23,7 @@ const EXACT_DOUBLES: i128 = 1 << 53;
 
 /// The type and the bytes of a value.
 pub(super) type Value<'a> = (u8, &'a [u8]);
+/// The result of a merge; `None` if the field or the document is missing.
 type Merged<'a> = Option<(u8, Cow<'a, [u8]>)>;
 
 /// What the caller knows beyond the three documents.
@@ -98,6 +99,7 @@ pub(super) fn differ_in_tags(version: &[u8], other: &[u8]) -> bool {
 
 struct Merger<'a> {
     rules: Rules<'a>,
+    /// The field names that lead to the current value; empty for the whole document.
     path: Vec<&'a [u8]>,
     conflict: Option<Conflict>,
 }
@@ -117,6 +119,7 @@ impl<'a> Merger<'a> {
             return borrowed(after);
         }
 
+        // Both the selected and the kept change have written this value.
         let path = String::from_utf8_lossy(&self.path.join(&b'.')).into_owned();
         let combined = match values {
             [
@@ -143,6 +146,7 @@ impl<'a> Merger<'a> {
     }
 
     /// Whether both the selected and the kept change merely renewed a time stamp, so that the later one stays.
+    /// `sound` is the value without the selected change.
     fn is_stamp(&self, sound: Option<Value<'_>>, selected: Value<'_>, kept: Value<'_>) -> bool {
         if self.rules.prefer == Some(Preference::Earlier) && !self.rules.keeps_stamps {
             return false;
@@ -256,6 +260,7 @@ fn merge_counter(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
     };
 
     let [before, after, wanted] = values;
+    // A missing counter is 0, but a kept change that removes it is no increment.
     let sum = integer(wanted)? + integer(Some(after?))? - integer(before)?;
     let has = |wanted| values.iter().flatten().any(|(kind, _)| *kind == wanted);
     if has(kind::DOUBLE) {
@@ -267,6 +272,7 @@ fn merge_counter(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
     }
 }
 
+/// Describes a conflict at a path, or without one a conflict about the whole document.
 fn conflict(path: Option<String>, values: [Option<Value<'_>>; 3]) -> Conflict {
     let kind = match (&path, values) {
         (None, [None, ..]) => ConflictKind::InsertedAgain,

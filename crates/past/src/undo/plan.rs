@@ -1,4 +1,11 @@
 //! Works out the writes and the conflicts of an undo, from the backup alone.
+//!
+//! The [`CatalogPlan`] has given each collection a [`Fate`], which says where its documents go. Then:
+//!
+//! 1. `add_collection` takes each affected document from the start of the selection through its changes. The resulting [`Course`]
+//!    has the document as it is now, and as it would be without the selected changes.
+//! 2. `add_document` turns that into a conflict, a write, or nothing if both are equal.
+//! 3. The documents of one selected transaction are *tied*. `finish` plans their writes only if none of them has a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -145,6 +152,7 @@ struct Draft<'a> {
     survey: &'a Survey<'a>,
     catalog: CatalogPlan,
     view: UndoView,
+    /// The collections with selected changes.
     names: BTreeSet<Namespace>,
     planner: Planner,
     conflicts: Spool,
@@ -156,13 +164,14 @@ struct Draft<'a> {
     filtered: u64,
     /// Documents that a TTL index deletes again.
     expired: BTreeMap<Namespace, u64>,
+    /// Whether the example in `view` shows a changed value; see [`EXAMPLE_CANDIDATES`].
     has_clear_example: bool,
     replacements: &'a BTreeMap<Ts, Dataset>,
     /// The writes for selected transactions, which wait until all conflicts are known. The key is 1 if one keeps later changes.
     transaction_writes: Spool,
     /// Ties the documents of each selected transaction.
     ties: Graph,
-    /// For each selected transaction its last document, and the number of its selected changes.
+    /// For each selected transaction the number of its last document, and the count of its selected changes.
     transactions: BTreeMap<(u128, i64), (u64, u64)>,
     /// The numbers of the documents of selected transactions that have a conflict.
     tied_conflicts: Vec<u64>,
@@ -214,20 +223,17 @@ impl Draft<'_> {
                     *next = scan.next().await?.map(|((key, _), document)| (key, document));
                 }
             }
-            let Some(key) = stored
-                .iter()
-                .flatten()
-                .map(|(key, _)| key)
-                .chain(&changed)
-                .min()
-                .cloned()
-            else {
+            let scanned_keys = stored.iter().flatten().map(|(key, _)| key);
+            let Some(key) = scanned_keys.chain(&changed).min().cloned() else {
                 return Ok(());
             };
-            let states = stored
-                .iter_mut()
-                .map(|next| Some(next.take_if(|(next, _)| *next == key)?.1));
-            let states: Vec<Option<Bytes>> = states.collect();
+
+            // What each scan has for this key: first the document at the start, then the one after each drop.
+            let mut states: Vec<Option<Bytes>> = Vec::new();
+            for next in &mut stored {
+                let taken = next.take_if(|(next_key, _)| *next_key == key);
+                states.push(taken.map(|(_, document)| document));
+            }
 
             let has_changes = changed.as_ref() == Some(&key);
             if is_dropped || reader.may_be_selected().await? {
@@ -267,6 +273,7 @@ impl Draft<'_> {
         }
     }
 
+    /// Counts a document with selected changes, and plans its write or reports its conflict.
     async fn add_document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), RequestError> {
         if !self.names.contains(&fate.name) {
             self.names.insert(fate.name.clone());
@@ -280,7 +287,8 @@ impl Draft<'_> {
         let number = self.view.documents;
         for (id, changes) in &course.transactions {
             let (last, selected) = self.transactions.entry(*id).or_insert((number, 0));
-            self.ties.tie(std::mem::replace(last, number), number);
+            self.ties.tie(*last, number);
+            *last = number;
             *selected += changes;
         }
         if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
@@ -328,11 +336,11 @@ impl Draft<'_> {
                 .push(vec![course.is_merged.into()], write.encode())
                 .await
         } else {
-            self.write(&write, course.is_merged).await
+            self.add_write(&write, course.is_merged).await
         }
     }
 
-    async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), RequestError> {
+    async fn add_write(&mut self, write: &Write, is_merged: bool) -> Result<(), RequestError> {
         self.view.write += 1;
         self.view.merged += u64::from(is_merged);
         if !self.has_clear_example && self.view.write <= EXAMPLE_CANDIDATES {
@@ -350,6 +358,7 @@ impl Draft<'_> {
         self.conflicts.push(Vec::new(), row).await
     }
 
+    /// A document of `system.views` is not written: a missing view is created, and one that differs is a conflict.
     fn plan_view(&mut self, course: &Course<'_>) {
         let [present, wanted] = [&course.present, &course.wanted].map(|state| {
             let view = PointInTimeView::read(&definitions::decode(state.as_ref()?).ok()?)?;
@@ -380,7 +389,7 @@ impl Draft<'_> {
                 self.add_conflict(conflict.into_report(self.planner.name(&write), Some(write.document())))
                     .await?;
             } else {
-                self.write(&write, is_merged[..] == [1]).await?;
+                self.add_write(&write, is_merged[..] == [1]).await?;
             }
         }
 

@@ -1,4 +1,7 @@
 //! The commands of a writer's transactions.
+//!
+//! Validators are bypassed only on demand. The first rejection by a collection's validator switches the bypass on, and the
+//! transaction is repeated. If the server then rejects the bypass itself, it stays off for that collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,6 +107,7 @@ impl<'a> Session<'a> {
         let reply = database.run_raw_command(command).session(&mut self.driver).await.ok()?;
 
         let errors = reply.get_array("writeErrors").into_iter().flatten();
+        // Any error that no document has caused makes the whole result unknown.
         let indexes = errors.map(|error| {
             let error = error.as_document()?;
             if !DOCUMENT_ERRORS.contains(&error.get_i32("code").ok()?) {

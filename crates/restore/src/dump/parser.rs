@@ -1,5 +1,12 @@
 //! Parses an archive chunk by chunk. Nothing in it is trusted: names, order, checksums and the end are verified. Pure: bytes in,
 //! events out.
+//!
+//! The states follow the layout, in which `T` is the terminator. Segments and ends of different namespaces may alternate.
+//!
+//! ```text
+//! magic  header  entry… T   {EOF: false}  document… T   …   {EOF: true, CRC}  T
+//! Magic  Header  Prelude    Between       Segment           Between           Ending
+//! ```
 
 use std::collections::BTreeMap;
 

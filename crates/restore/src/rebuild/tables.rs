@@ -1,4 +1,7 @@
 //! The routing tables of a new cluster.
+//!
+//! These are collections of the database `config`. Their documents, called *rows*, are copied from the backup of the old config
+//! servers. [`TableAdapter`] gives them the addresses of the new shards, and removes the traces of operations in progress.
 
 use std::collections::BTreeMap;
 
@@ -206,7 +209,7 @@ impl TableAdapter {
                 }
                 None => Some(document),
             },
-            // Chunks name their collection before 5.0, and zones always.
+            // Zones (`tags`) refer to their collection by name, and so do chunks before 5.0. Newer chunks have its UUID.
             "chunks" | "tags" => {
                 let named = document.get_str("ns").ok().and_then(Namespace::parse);
                 let named = named.filter(|name| name.db != "config" && !is_copy_of_resharding(name));
