@@ -12,7 +12,7 @@ use headwater_model::BackupState;
 use headwater_tests::damage::{PACK_IS_DAMAGED, flip, objects};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::shown::everywhere;
-use headwater_tests::verification::until_complete;
+use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data};
 
 async fn set_password(source: &ReplicaSet, command: &str, password: &str) -> Result<()> {
@@ -43,12 +43,25 @@ async fn each_state_is_shown_in_every_place() -> Result<()> {
     let never = everywhere(&headwater, "default", BackupState::NoAgent).await?;
     ensure!(never.contains("headwater agent"), "{never}");
 
-    headwater.start_agent().await?;
+    // The initial sync cannot end before every place has shown it.
+    let may_end = Arc::new(AtomicBool::new(false));
+    let permission = may_end.clone();
+    let decide = move |request: &Request| {
+        if request.target.ends_with("/sync/end") && !permission.load(Ordering::Relaxed) {
+            Mishap::Throttled
+        } else {
+            Mishap::None
+        }
+    };
+    let front = HttpFront::before(headwater.port(), decide).await?;
+    headwater
+        .start_agent_at(&format!("http://127.0.0.1:{}", front.port()))
+        .await?;
+
     let transfer = |status: &serde_json::Value| (status["replica_sets"][0]["phase"] == "transferring").then_some(());
     headwater.until("the transfer", &["status"], transfer).await?;
-    headwater.agent()?.freeze()?;
     everywhere(&headwater, "default", BackupState::Copying).await?;
-    headwater.agent()?.resume()?;
+    may_end.store(true, Ordering::Relaxed);
     until_complete(&headwater).await?;
     everywhere(&headwater, "default", BackupState::Protected).await?;
 
@@ -56,6 +69,8 @@ async fn each_state_is_shown_in_every_place() -> Result<()> {
     let stopped = everywhere(&headwater, "default", BackupState::Stopped).await?;
     ensure!(stopped.contains("headwater deployment restart default"), "{stopped}");
     headwater.json(&["deployment", "restart", "default"]).await?;
+    // Until the agent is back, the state rests on a report from before the stop, which may be about to expire.
+    until_stored(&headwater, source.mark("restarted").await?).await?;
     everywhere(&headwater, "default", BackupState::Protected).await?;
 
     source.member_mut(0).kill()?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::released::{self, List};
-use headwater_tests::verification::until_stored;
+use headwater_tests::verification::position;
 use headwater_tests::{Ended, Headwater, Hook, Mongod, MongodSpec, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -168,7 +168,16 @@ impl Live {
     /// Waits until everything that was written to the source can be restored. Returns the position.
     pub async fn until_stored(&self, mark: &str) -> Result<String> {
         let end = self.source.mark(mark).await?;
-        until_stored(&self.headwater, end).await?;
+        let wanted = (u64::from(end.seconds()), u64::from(end.ordinal()));
+
+        // The status may list another deployment of the same source first, whose stream can be ahead.
+        let is_stored = |shown: &Value| {
+            let reached = position(&shown["replica_sets"][0]["restorable"]["to"])?;
+            (reached >= wanted).then_some(())
+        };
+        self.headwater
+            .until(mark, &["deployment", "show", "shop"], is_stored)
+            .await?;
         Ok(end.to_string())
     }
 

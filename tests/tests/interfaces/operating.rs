@@ -118,9 +118,9 @@ pub async fn a_difference_is_reported(live: &mut Live) -> Result<()> {
 pub async fn a_second_deployment(live: &Live) -> Result<()> {
     let file = live.new_path("source.uri")?;
     std::fs::write(&file, live.source.uri())?;
-    let added = live
-        .shows("deployment add", &["second", "--uri-file", &file], "Deployment")
-        .await?;
+    // With the daemon's interval, every other full hour would add a snapshot to the only one.
+    let add = ["second", "--uri-file", &file, "--snapshot-interval", "52w"];
+    let added = live.shows("deployment add", &add, "Deployment").await?;
     ensure!(added["replica_sets"][0]["name"] == "second/rs0", "{added}");
     let complete = |listed: &Value| {
         Some(

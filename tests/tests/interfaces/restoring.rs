@@ -192,9 +192,10 @@ pub async fn followed_and_cancelled(live: &Live) -> Result<()> {
     let output = live.new_path("output")?;
     let mut following = Process::start("headwater restore", command.stderr(File::create(&output)?))?;
     let id = until_running(live).await?;
-    let step = live.headwater.json(&["restores", "show", &id]).await?;
-    let step = format!("{}: ", step["step"].as_str().context("no step")?);
     until("a command that follows its restore", || async {
+        // The restore may leave a step before the command has printed it.
+        let step = live.headwater.json(&["restores", "show", &id]).await?;
+        let step = format!("{}: ", step["step"].as_str().context("no step")?);
         Ok(std::fs::read_to_string(&output)?.contains(&step).then_some(()))
     })
     .await?;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use bson::{Bson, Document, doc};
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::until_complete;
-use headwater_tests::{Authority, Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, until};
+use headwater_tests::{Authority, Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons};
 use serde_json::Value;
 
 /// The exit code for a refused key.
@@ -305,7 +306,7 @@ async fn three_daemons_an_agent_and_its_source_talk_by_tls_only() -> Result<()> 
     std::fs::copy(&renewed.key, &certificate.key)?;
     std::fs::copy(&renewed.cert, &certificate.cert)?;
     for url in trio.commands().service().split(',') {
-        until("the new certificate", || async {
+        until_with_backoff("the new certificate", || async {
             let mut command = trio.commands().command(["access", "list"]);
             command
                 .env("HEADWATER_SERVICE", url)

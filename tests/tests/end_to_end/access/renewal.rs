@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use headwater_host::real::TlsAcceptor;
 use headwater_tests::certificates::Certificate;
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Authority, Headwater, Hook, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, s3, until};
 use serde_json::{Value, json};
@@ -39,7 +40,7 @@ async fn agents_daemons_and_channels_follow_a_new_authority() -> Result<()> {
     fs::copy(next.file(), former.file())?;
     fs::copy(&renewed.key, &certificate.key)?;
     fs::copy(&renewed.cert, &certificate.cert)?;
-    until("a notification", || async {
+    until_with_backoff("a notification", || async {
         Ok(pair.commands().json(&["alerts", "test"]).await.ok())
     })
     .await?;
@@ -303,7 +304,11 @@ async fn a_recovery_with_an_outdated_key_file_brings_no_key_back() -> Result<()>
         .await?;
     let drill = ["cluster", "recover", "--dry-run", "--store", &store];
     let has_it = |report: &Value| report.to_string().contains("added-later").then_some(());
-    lost.until("the catalog", &drill, has_it).await?;
+    // The command fails until the first catalog is written.
+    until_with_backoff("the catalog", || async {
+        Ok(has_it(&lost.json(&drill).await.unwrap_or_default()))
+    })
+    .await?;
     lost.daemon()?.kill()?;
 
     fs::write(&file, key("0a1b2c3d"))?;

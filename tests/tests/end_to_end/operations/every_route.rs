@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::TestEnvironment;
+use headwater_tests::verification::until_stored;
 use serde_json::{Value, json};
 
 use super::SECRET;
@@ -179,7 +180,8 @@ async fn the_ids_and_tokens_of_another_deployment_show_and_change_nothing() -> R
     neighbour("POST", "restores", order.clone()).await?;
     neighbour("POST", "check", json!({})).await?;
     for reason in ["kept by the neighbour", "released by the neighbour"] {
-        site.source.mark(reason).await?;
+        // The holds must differ in their positions. The status lists the neighbour first.
+        until_stored(&site.headwater, site.source.mark(reason).await?).await?;
         neighbour("POST", "holds", json!({ "at": "latest", "reason": reason })).await?;
     }
     neighbour("DELETE", "holds/2", Value::Null).await?;

@@ -34,7 +34,9 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     let source = back_up(&env, &mut lost).await?;
     let end = source.mark("end").await?;
     until_stored(&lost, end).await?;
-    let has_snapshot = |plan: &serde_json::Value| plan.pointer("/replica_sets/0/snapshots/0").map(drop);
+    // A recovery also finds a snapshot that no catalog has yet.
+    let has_snapshot =
+        |plan: &serde_json::Value| (plan["replica_sets"][0]["snapshots"][0]["by_evidence"] == false).then_some(());
     lost.until("the catalog", &["cluster", "recover", "--dry-run"], has_snapshot)
         .await?;
     master_keys(&machine, "b")?;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use bson::doc;
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{Headwater, LogWatch, Process, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
 use serde_json::Value;
@@ -41,7 +42,7 @@ async fn start_all(homes: &mut [Headwater; 3], shared: &Path, ports: &[u16]) -> 
 
 async fn until_view(home: &Headwater, is_wanted: impl Fn(&Value) -> bool) -> Result<Value> {
     let view = || async { Ok(home.json(&["cluster", "status"]).await.ok().filter(&is_wanted)) };
-    until("the state of the cluster", view).await
+    until_with_backoff("the state of the cluster", view).await
 }
 
 fn is_alone(view: &Value) -> bool {
@@ -94,6 +95,10 @@ async fn the_last_daemon_reads_and_restores_even_after_a_restart() -> Result<()>
         .await?;
     last.start_agent().await?;
     until_complete(last).await?;
+    // The status comes from the owner, which may know of the snapshot before this daemon does.
+    let is_known = |listed: &Value| (listed[0]["complete"] == true).then_some(());
+    last.until("the snapshot", &["snapshot", "list", "default"], is_known)
+        .await?;
     daemons.truncate(1);
     until_view(last, is_alone).await?;
     read_and_restore(last, &source, "running").await?;

@@ -11,8 +11,9 @@ use headwater_host::Host;
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::Objects;
 use headwater_tests::filler_data::noise;
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
+use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -136,7 +137,7 @@ pub async fn ask(headwater: &Headwater, line: &str) -> Result<Value> {
 
 /// Repeats a command line until it succeeds.
 pub async fn succeeds(headwater: &Headwater, line: &str) -> Result<Value> {
-    until(line, || async { Ok(ask(headwater, line).await.ok()) }).await
+    until_with_backoff(line, || async { Ok(ask(headwater, line).await.ok()) }).await
 }
 
 /// Requires that a command line ends with this code, and prints this text.
@@ -168,7 +169,7 @@ pub async fn until_catalogued(headwater: &Headwater, store: &str) -> Result<()> 
             .map(|one| one["id"].clone())
             .collect()
     };
-    until("the catalog to have the snapshots", || async {
+    until_with_backoff("the catalog to have the snapshots", || async {
         let wanted = complete(ask(headwater, "snapshot list").await?);
         let listed = headwater.json(&["snapshot", "list", "--store", store]).await;
         let found = complete(listed.unwrap_or_default());

@@ -9,6 +9,8 @@ use headwater_tests::verification::{comes_back, set_of, until_complete, until_st
 use headwater_tests::{Headwater, Mongod, MongodSpec, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::Value;
 
+use super::hosted::ADD_WAITS;
+
 fn uri(source: &ReplicaSet, login: &str, set: &str) -> String {
     format!(
         "mongodb://{login}@{}/?replicaSet={set}&authSource=admin",
@@ -72,6 +74,7 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     let name = source.name().to_owned();
+    let began = tokio::time::Instant::now();
     let added = headwater
         .json(&[
             "deployment",
@@ -82,7 +85,7 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
         ])
         .await?;
     ensure!(
-        added["replica_sets"].as_array().is_some_and(|sets| sets.len() == 1),
+        added["replica_sets"].as_array().is_some_and(|sets| sets.len() == 1) || began.elapsed() >= ADD_WAITS,
         "`add` ends when an agent has reached the source: {added}"
     );
     until_complete(&headwater).await?;
@@ -114,6 +117,7 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     refused(&headwater, "mongodb://127.0.0.1:1/?replicaSet=rs0", "not reachable").await?;
 
     rename(&mut source, "renamed").await?;
+    source.primary().await?;
     let moved = headwater
         .json(&[
             "deployment",

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bson::{DateTime, Document, doc};
 use headwater_tests::sharded::Cluster;
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{ReplicaSet, TestEnvironment};
 use mongodb::Client;
@@ -19,7 +20,7 @@ const LACKS_ACCOUNTS: &str = "users and roles: the backup lacks them";
 const READER: [&str; 2] = ["readAnyDatabase", "clusterMonitor"];
 const BACKUP: [&str; 2] = ["backup", "clusterMonitor"];
 /// How long `deployment add` waits for the report of an agent.
-const ADD_WAITS: Duration = Duration::from_secs(14);
+pub(super) const ADD_WAITS: Duration = Duration::from_secs(14);
 
 /// Adds a deployment, which must print the agent's report. Only if the command gave up waiting may the report come later.
 async fn add_reports(case: &Case, name: &str, uri: &str, code: i32, report: &str) -> Result<()> {
@@ -102,7 +103,7 @@ async fn accounts_leave_and_enter_the_backup_with_the_role_that_reads_them() -> 
     );
 
     set_roles(&root, "agent", &BACKUP).await?;
-    headwater_tests::until("the accounts to be copied", || async {
+    until_with_backoff("the accounts to be copied", || async {
         let ended = case
             .restore_at("latest", &["--to-archive", &case.path("archive")?, "--with-users"])
             .await?;

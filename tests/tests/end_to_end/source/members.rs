@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use bson::doc;
 use headwater_tests::divergence::verify;
 use headwater_tests::replica_set::{Role, wait_for_role};
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::{instant_of, position, until_stored};
 use headwater_tests::{Mongod, until};
 
@@ -94,7 +95,7 @@ async fn the_lag_of_a_hidden_member_counts_from_the_primary() -> Result<()> {
         }
     })
     .await?;
-    let status = until("the source to be 20 s ahead", || async {
+    let status = until_with_backoff("the source to be 20 s ahead", || async {
         let now = u64::from(case.source.mark("later").await?.seconds());
         let status = case.until_status("a status", |_| true).await?;
         Ok(position(&status["tip"])

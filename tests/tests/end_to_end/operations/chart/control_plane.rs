@@ -6,7 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use headwater_tests::ports::free_port;
-use headwater_tests::{Authority, Headwater, Process, TestEnvironment, until};
+use headwater_tests::until::until_with_backoff;
+use headwater_tests::{Authority, Headwater, Process, TestEnvironment};
 use serde_json::{Value, json};
 
 use crate::operations::workspace;
@@ -53,7 +54,7 @@ impl ControlPlane {
         plane.serve("kube-apiserver", &arguments)?;
         let log = plane.directory.join("kube-apiserver.log");
         plane.servers[1].until_it_listens(port, &log).await?;
-        until("the API server", || async {
+        until_with_backoff("the API server", || async {
             Ok(plane.kubectl("get --raw /readyz").await.ok())
         })
         .await?;

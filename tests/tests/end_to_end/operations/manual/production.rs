@@ -33,6 +33,7 @@ const GUIDES: [(&str, usize); 15] = [
 ];
 
 /// `systemctl` starts the command of the unit, with its file of variables. Like `Type=notify`, it waits for a daemon's port.
+/// With the default heartbeat, a leader that stalls for a second causes an election, during which `alerts test` fails.
 const MACHINES: &str = r#"
 sudo() { [ "$1" = -u ] && shift 2; HEADWATER_ALERTS_FREE_SPACE=0% HEADWATER_NODE_DIR=~/$host "$@"; }
 ssh() { shift; "$@"; }
@@ -40,7 +41,7 @@ systemctl() {
     setting() { sed -n "s/^$1=-\?//p" "$units/$unit.service" | sed "s|/etc/headwater|$HOME/etc|; s|/var/lib/[a-z-]*|$HOME/$host|; s|/usr/bin/||"; }
     unit=$3 variables=$(unit=$3 setting EnvironmentFile) && mkdir -p ~/$host
     env -i PATH="$PATH" HEADWATER_ALERTS_FREE_SPACE=0% HEADWATER_SNAPSHOTS_INTERVAL=52w HEADWATER_NODE_DIR=~/$host $(cat "$variables") \
-        $(sed -n 's/_ADVERTISE=/_LISTEN=/p' "$variables") $(setting ExecStart) &> ~/$host.log &
+        HEADWATER_CLUSTER_HEARTBEAT=500ms $(sed -n 's/_ADVERTISE=/_LISTEN=/p' "$variables") $(setting ExecStart) &> ~/$host.log &
     for port in $(sed -n 's/.*_ADVERTISE=.*://p' "$variables"); do
         until (: < /dev/tcp/127.0.0.1/$port) 2> /dev/null; do kill -0 $! || { cat ~/$host.log; return 1; }; sleep 0.1; done
     done

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use headwater_tests::until::until_with_backoff;
 use headwater_tests::{Process, TestEnvironment, until};
 use xtask::mongod;
 
@@ -48,7 +49,7 @@ impl Terminal {
 
     /// Repeats a command that only reads until it succeeds with the wanted output.
     pub async fn watch(&self, command: &str, is_wanted: impl Fn(&str) -> bool) -> Result<String> {
-        let wanted = until(command, || async {
+        let wanted = until_with_backoff(command, || async {
             let (has_succeeded, output) = self.attempt(command).await?;
             Ok((has_succeeded && is_wanted(&output)).then_some(output))
         })
