@@ -327,6 +327,7 @@ impl ChangeSet {
         put_varint(out, self.since.0 as u32);
         put_time(out, self.until);
 
+        // Rules that differ only in their time are written once, and their further times follow `AGAIN`.
         for repeated in self.rules.chunk_by(Rule::is_repeated_by) {
             let rule = repeated[0];
             if rule.is_exception {
@@ -338,6 +339,7 @@ impl ChangeSet {
             let head = flags
                 .iter()
                 .fold(pattern.level as u64, |bits, flag| bits << 1 | u64::from(*flag));
+            // Bits 39 to 37 are the level, 36 to 34 the flags, 33 to 24 the scope, and the others the rest.
             let bits = head << 34 | pattern.scope << 24 | pattern.rest;
             out.extend_from_slice(&bits.to_be_bytes()[3..]);
             for at in rule.bounds.iter().flatten() {
@@ -369,6 +371,7 @@ impl ChangeSet {
         (rest.is_empty() && set.left.len() <= limits::SELECTED_ROWS_MAX).then_some(set)
     }
 
+    /// Reads what `put_rules` has written.
     fn take_rules(rest: &mut &[u8]) -> Option<ChangeSet> {
         let since = Ts::new(rest.try_get_u32().ok()?, take_varint(rest)?);
         let take_time = |rest: &mut &[u8]| {
@@ -378,6 +381,7 @@ impl ChangeSet {
         let until = take_time(rest)?;
 
         let mut rules = Vec::new();
+        // A rule begins with a byte below all markers, or with `EXCEPTION`. Any higher marker ends the list.
         while rest.first().is_some_and(|byte| *byte <= EXCEPTION) {
             let is_exception = take_marker(rest, EXCEPTION);
             let bits = rest.try_get_uint(5).ok()?;

@@ -68,7 +68,8 @@ pub async fn run(
             let mut after = Side::new(documents).await?;
             while let Some(key) = lowest_key(&before, &after) {
                 let differences = Difference::between(&key, before.take(&key).await?, after.take(&key).await?);
-                if resumed_after.as_ref() >= Some(&key) {
+                let was_reported = resumed_after.as_ref().is_some_and(|reported| key <= *reported);
+                if was_reported {
                     continue;
                 }
                 for difference in differences {

@@ -1,4 +1,7 @@
 //! Sorts more rows than fit into memory. Full runs go to the request's scratch store, and readers merge them.
+//!
+//! A *run* is a sorted list of rows. It is stored as a sequence of blocks, in which keys and values alternate, each after
+//! its length.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -180,6 +180,7 @@ fn reader_closed(_: ReaderClosed) -> RequestError {
     RequestError::new(RequestErrorKind::Conflict, "the reader disconnected before the end")
 }
 
+/// Records the end of the restore, and retries for [`REPORT_END_FOR`].
 async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreProgress)) -> Result<(), RequestError> {
     let since = Instant::now();
     loop {
@@ -191,6 +192,7 @@ async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreP
     }
 }
 
+/// Changes the recorded progress, unless the restore has ended or is gone.
 async fn update_progress(
     set: &ReplicaSetContext,
     id: u64,

@@ -86,6 +86,7 @@ pub async fn source_of(
         let items = chosen(&*names, request).await?.items;
         let mut uuids = BTreeSet::from_iter(items.iter().filter_map(Item::uuid));
         if request.rules.is_some() {
+            // A rule may select GridFS chunks by their files, even if those are not restored.
             let all = names.collections();
             uuids.extend(items.iter().filter_map(|item| Some(files_of(item, &all)?.uuid)));
         }
@@ -105,6 +106,7 @@ pub async fn source_of(
         let with_rules = Arc::new(Ruled::new(source, rule_set).await?);
         source = with_rules.clone();
         ruled = Some(with_rules);
+        // The rules change counts and sizes, which the items must show.
         selected = chosen(&*source, request).await?;
     }
 

@@ -30,6 +30,7 @@ const LATEST_JOINS_AFTER: Duration = Duration::from_secs(10);
 
 type Outcome<P> = Result<Arc<P>, RequestError>;
 
+/// The making of one plan. `P` is [`Planned`], except in tests.
 struct Job<P> {
     name: DeploymentName,
     request: RestoreRequest,
@@ -162,6 +163,7 @@ pub(crate) struct ShownPlans(Mutex<Vec<ShownPlan>>);
 
 impl ShownPlans {
     pub fn keep(&self, name: &DeploymentName, mut request: RestoreRequest, plan: FixedPlan) {
+        // The order will name the position that the plan has shown.
         if request.at == At::Latest {
             request.at = At::Position(plan.view().at);
         }

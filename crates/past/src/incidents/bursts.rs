@@ -7,6 +7,7 @@
 //! * `script_segments` finds a session that makes only this kind of change, however slowly.
 //!
 //! Overlapping segments are merged. `sieve` then takes the traffic out of each, and what remains is a [`Burst`].
+//! The header of `incidents` defines the other terms.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

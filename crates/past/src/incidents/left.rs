@@ -1,6 +1,7 @@
 //! Finds the *left rows* of an incident: changes that may belong to it, but are left for the user to include or exclude. Pure.
 //!
 //! They have three sources: unusual changes around the incident, other suspects nearby, and the doubtful members of its group.
+//! The header of `incidents` defines the other terms.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,8 +167,9 @@ impl<'a> Precedents<'a> {
                 burst_marks.retain(|mark_id| !group.selected.contains(mark_id) && !found.contains(mark_id));
                 if burst_marks.is_empty() {
                     found.extend(mark_ids);
+                } else {
+                    found.extend(burst_marks);
                 }
-                found.extend(burst_marks);
             }
         }
     }

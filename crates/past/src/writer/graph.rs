@@ -30,6 +30,7 @@ impl Graph {
     /// The roots and all that they need, without the nodes in `seen`. Outside cycles, each comes after those that it needs.
     pub fn reach(&self, roots: impl IntoIterator<Item = u64>, seen: &mut BTreeSet<u64>) -> Vec<u64> {
         let mut order = Vec::new();
+        // A depth-first search. `path` is its stack: each node with those of its needs that were not tried yet.
         let mut path = Vec::new();
         for root in roots {
             if seen.insert(root) {
@@ -56,6 +57,7 @@ impl Graph {
         let mut seen = BTreeSet::new();
         let mut levels = BTreeMap::new();
         let mut components = Vec::new();
+        // In this order, all that a group needs outside itself is seen already. So each search finds just one group, or nothing.
         for root in order.into_iter().rev() {
             let members = self.reach([root], &mut seen);
             let needed = members.iter().flat_map(|member| self.needs(*member));

@@ -138,6 +138,7 @@ impl Key {
         if text == lower.to_uppercase() {
             return out[start..].make_ascii_uppercase();
         }
+        // Mixed case gets a pattern of cases that depends on the exact spelling.
         for (letter, random) in out[start..end].iter_mut().zip(self.hash(text.as_bytes())) {
             if random & 1 == 1 {
                 letter.make_ascii_uppercase();
@@ -170,6 +171,7 @@ impl Key {
     /// Another integer with the same sign. No two have the same one, so unique indexes hold.
     fn permute(&self, number: i64) -> i64 {
         let is_negative = number < 0;
+        // `!` maps -1 to 0 and `i64::MIN` to `i64::MAX`, so it cannot overflow as a negation would.
         let mut magnitude = if is_negative { !number } else { number } as u64;
         let range = |magnitude: u64| WIDTHS.iter().take_while(|bits| magnitude >> **bits != 0).count();
         let own_range = range(magnitude);

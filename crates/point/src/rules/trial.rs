@@ -84,6 +84,7 @@ impl Ruled {
         self.doubts(&[]).map(drop).map_err(SourceError::Rule)
     }
 
+    /// All doubts, from the definitions and from what the runs have met. With strict rules, the settled ones are an error.
     fn doubts(&self, runs: &[RuleRun<'_>]) -> Result<Doubts, String> {
         let mut doubts = Doubts::of(runs);
         doubts.settled.splice(..0, self.rules.doubts.iter().cloned());

@@ -103,6 +103,7 @@ async fn write(
 
     let (views, with_data): (Vec<_>, Vec<_>) = others.into_iter().partition(|item| matches!(item.kind, Kind::View(_)));
     for view in views {
+        // A view has no documents, so it gets only the end of its namespace.
         let mut chunk = BytesMut::new();
         header(&mut chunk, &view.to, Some(0))?;
         out.send(Ok(chunk.freeze())).await?;
@@ -130,6 +131,7 @@ async fn write_interleaved(
 
     loop {
         let Ok(segment) = timeout(SIGN_OF_LIFE_AFTER, running.next()).await else {
+            // No collection has delivered in time, so an empty segment goes out as a sign of life.
             if let Some(name) = open_names.first() {
                 let mut chunk = BytesMut::new();
                 header(&mut chunk, name, None)?;

@@ -224,6 +224,7 @@ impl Load<'_> {
         {
             command.insert("writeConcern", majority());
             self.create_with_accepted_options(&item.to, &command).await?;
+            // For a time series, that has created only the buckets. The ordinary `create` adds their view.
             if item.kind != Kind::TimeSeries {
                 return Ok(());
             }

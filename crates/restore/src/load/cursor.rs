@@ -1,4 +1,6 @@
 //! How far a load is, in a form that the caller saves and passes back after an interruption. Pure.
+//!
+//! Each collection passes through the variants of [`Stage`] in their order. A `Watermark` advances it within `Documents`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

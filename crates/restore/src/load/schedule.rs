@@ -64,8 +64,10 @@ pub(super) fn temporary_name(to: &Namespace) -> Namespace {
 /// Plans a load that continues at `cursor`.
 pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Settings, cursor: &Cursor) -> Schedule<'a> {
     let mut items = Vec::new();
+    // The indexes of the collections: `risky` if the old one must be dropped first, and else `safe`.
     let mut safe = Vec::new();
     let mut risky = Vec::new();
+    // The names of the risky ones, by the reason.
     let mut dropped_first: BTreeMap<String, Vec<Namespace>> = BTreeMap::new();
     // The servers of a new cluster have nothing to keep, and its collections must have their UUIDs from the start.
     let replaces = settings.drop && !settings.keep_uuids;
@@ -134,6 +136,7 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         )
     }));
 
+    // The collections that replace nothing keep their space, so only the rest can hold others twice.
     let new = chosen
         .items
         .iter()
