@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { SnapshotView } from "../generated/api";
 import { deploymentOf, remedyOf } from "../src/model/alerts";
-import { haveCommonHost, restoreCommand } from "../src/model/commands";
+import { haveCommonHost, restoreCommand, withDeployment } from "../src/model/commands";
 import { fieldsOf } from "../src/model/document";
 import { formatPoint, withZone } from "../src/model/format";
 import { dailyGrowth, storedSize } from "../src/model/history";
@@ -148,4 +148,10 @@ test("a password is taken as it is typed, and a pasted login stays", () => {
   assert.equal(joinLogin({ server: uri, user: "", password: "" }), uri);
   assert.equal(joinLogin({ server: "mongodb+srv://a:1%@db", user: "b", password: "" }), "mongodb+srv://b@db");
   assert.throws(() => joinLogin({ ...login, user: "" }), /Enter the user/);
+});
+
+test("advice names the deployment that was read, and keeps other placeholders", () => {
+  const advice = (name: string) => `NAME: \`headwater verify data ${name}\`, \`headwater deployment add NAME\``;
+  assert.equal(withDeployment(advice("NAME"), "shop"), advice("shop"));
+  assert.equal(withDeployment(advice("NAME"), undefined), advice("NAME"));
 });

@@ -26,6 +26,14 @@ function command(verb: string, name: string, flags: Flags) {
   return ["headwater", verb, quoted(name), ...options].join(" ");
 }
 
+/** The code that reads a backup writes NAME for its deployment, in these commands. */
+const PLACEHOLDER = /(?<=`headwater (?:changes|deployment show|diff|open|restore|timeline|verify \w+) )NAME(?=[ `])/g;
+
+/** A message of a daemon with the deployment in the commands that it advises. */
+export function withDeployment(message: string, name: string | undefined) {
+  return name ? message.replace(PLACEHOLDER, () => quoted(name)) : message;
+}
+
 function topologyFlags(of: Topology): Flags {
   if (of === "standalone") return {};
   if ("replica_set" in of) return { "replica-set": of.replica_set.name, member: of.replica_set.hosts.join(",") };

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { AlertView, ChannelTest } from "../../generated/api";
 import { service } from "../api/service";
 import { deploymentOf } from "../model/alerts";
+import { withDeployment } from "../model/commands";
 import { spaced } from "../model/format";
 import { usePoll } from "../state/requests";
 import { deploymentLink } from "../state/route";
@@ -37,7 +38,7 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
     <Card title={title}>
       <Table
         label={`${title} alerts`}
-        rows={alerts}
+        rows={alerts.map((alert) => ({ ...alert, text: withDeployment(alert.text, deploymentOf(alert)) }))}
         id={(alert) => alert.id + (alert.ended ?? "")}
         empty={empty}
         columns={{

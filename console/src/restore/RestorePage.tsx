@@ -1,6 +1,6 @@
 import type { RestoreView } from "../../generated/api";
 import { service } from "../api/service";
-import { hostsOf } from "../model/commands";
+import { hostsOf, withDeployment } from "../model/commands";
 import { formatBytes, formatCount, formatSpan } from "../model/format";
 import { usePoll } from "../state/requests";
 import { parameter } from "../state/route";
@@ -111,7 +111,9 @@ function Progress({ restore }: { restore: RestoreView }) {
             ? "The data were sent. The command says whether the directory is complete."
             : "The restore is complete.")}
       </Notice>
-      <Notice tone={isRunning ? "warning" : "bad"}>{restore.error}</Notice>
+      <Notice tone={isRunning ? "warning" : "bad"}>
+        {restore.error && withDeployment(restore.error, restore.plan.replica_set.split("/")[0])}
+      </Notice>
       <Notice tone="warning">{!isStreamed && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
       <Remarks of={[...restore.left_out.map((text) => `Left out: ${text}`), ...restore.notes]} />
       <Facts

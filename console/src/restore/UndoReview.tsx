@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { Position, UndoConflict, UndoRequest, UndoView } from "../../generated/api";
 import type { Lines } from "../api/lines";
-import { hostsOf, undoCommand } from "../model/commands";
+import { hostsOf, undoCommand, withDeployment } from "../model/commands";
 import { shellValue } from "../model/document";
 import { counted, formatCount, spaced } from "../model/format";
 import { useDeployment } from "../state/deployment";
@@ -128,6 +128,7 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
 }
 
 function Counts({ report: { view, conflicts, remarks }, label }: { report: Report; label: string }) {
+  const { name } = useDeployment();
   return (
     <>
       <Facts
@@ -158,7 +159,9 @@ function Counts({ report: { view, conflicts, remarks }, label }: { report: Repor
             Collection: ({ namespace }) => <UserText>{namespace}</UserText>,
             Document: ({ id }) => id && <UserText>{shellValue(id)}</UserText>,
             Cause: ({ kind, path }) => <Detailed detail={path && <UserText>{path}</UserText>}>{spaced(kind)}</Detailed>,
-            Detail: ({ detail }) => <UserText>{detail}</UserText>,
+            Detail: ({ kind, detail }) => (
+              <UserText>{kind === "definition" ? withDeployment(detail, name) : detail}</UserText>
+            ),
           }}
         />
       )}

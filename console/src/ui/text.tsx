@@ -3,9 +3,11 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { At } from "../../generated/api";
+import { withDeployment } from "../model/commands";
 import { counted, formatPoint, formatTime, formatZoned, type Moment, toMs, withZone } from "../model/format";
 import { instantText, positionText } from "../model/instant";
 import { timeZone } from "../state/preferences";
+import { route } from "../state/route";
 
 /** More than the longest namespace, so that no name of a collection is ever shortened. */
 const SHOWN_CHARACTERS = 300;
@@ -25,9 +27,10 @@ export function UserText({ children: text }: { children: string }) {
 
 /** A message of a daemon, which has commands in backquotes. Its other times get the chosen zone. */
 export function Message({ children: text }: { children: string }) {
+  const [section, id] = route.value.path;
   return (
     <bdi dir="ltr">
-      {text
+      {withDeployment(text, section === "deployments" ? id : undefined)
         .split(/`([^`]+)`/)
         .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : withZone(part, timeZone.value)))}
     </bdi>
