@@ -32,7 +32,11 @@ impl Supervised for CheckActor {
     type Shared = Option<Arc<SourceReads>>;
 
     async fn build(owned: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
-        let source = Arc::new(SourceReads::new(owned.set.live_status.compare_order.clone()));
+        let deployment = owned.set.id.deployment().clone();
+        let source = Arc::new(SourceReads::new(
+            deployment,
+            owned.set.live_status.compare_order.clone(),
+        ));
         let head = owned.head();
         Ok(CheckActor::new(owned.set.clone(), Reach { head, source }))
     }

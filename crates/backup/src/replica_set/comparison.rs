@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_model::limits;
+use headwater_model::{DeploymentName, limits};
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareReport};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,6 +27,7 @@ impl OpenOrder {
 /// The open order to the agent.
 #[derive(Debug)]
 pub struct SourceReads {
+    deployment: DeploymentName,
     open: Mutex<Option<OpenOrder>>,
     /// Where the replies to the agent's polls find it.
     published: watch::Sender<Option<CompareOrder>>,
@@ -44,8 +45,9 @@ impl Drop for WithdrawOnDrop<'_> {
 
 impl SourceReads {
     /// Begins without an order.
-    pub fn new(published: watch::Sender<Option<CompareOrder>>) -> SourceReads {
+    pub fn new(deployment: DeploymentName, published: watch::Sender<Option<CompareOrder>>) -> SourceReads {
         SourceReads {
+            deployment,
             open: Mutex::default(),
             published,
         }
@@ -87,8 +89,10 @@ impl SourceReads {
             open.bytes += documents.iter().map(Bytes::len).sum::<usize>();
             open.documents.extend_from_slice(documents);
             if open.bytes > limits::COMPARED_ANSWER_MAX_BYTES {
-                let why = "there are too many differences; `headwater deployment resync NAME` copies the source again"
-                    .to_owned();
+                let why = format!(
+                    "there are too many differences; `headwater deployment resync {}` copies the source again",
+                    self.deployment
+                );
                 open.outcome.send_replace(CompareOutcome::Failed { why });
             }
         });
@@ -110,7 +114,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_order_stays_open_while_the_agent_reports_on_it() {
         let (published, ordered) = watch::channel(None);
-        let reads = SourceReads::new(published);
+        let reads = SourceReads::new("shop".parse().unwrap(), published);
         let patience = Duration::from_secs(10);
         let order = |number| CompareOrder {
             number,

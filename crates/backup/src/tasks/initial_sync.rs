@@ -216,7 +216,8 @@ impl SyncActor {
         if gives_up || head.head.has_unlisted_doubts() {
             tracing::warn!(
                 "initial sync: some documents changed too often to be read again, and may have their fields in another order \
-                 than at the source; `headwater verify source NAME --full` finds them"
+                 than at the source; `headwater verify source {} --full` finds them",
+                self.set.id.deployment()
             );
         }
         if gives_up {
