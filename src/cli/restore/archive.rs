@@ -114,6 +114,8 @@ pub async fn broken_stream_error(client: &Client, id: u64) -> CommandError {
 fn interruption(reason: &str) -> CommandError {
     let help = if reason.contains(FAILED_BY_DOUBT) {
         "fix the rules, and restore again"
+    } else if reason.contains("--skip-damaged") {
+        "the incomplete archive was discarded; add --skip-damaged, or choose another point in time"
     } else {
         "the incomplete archive was discarded; run the command again"
     };
@@ -296,6 +298,7 @@ mod tests {
         let doubt = format!("{FAILED_BY_DOUBT}: no document has autor");
         for (why, advice) in [
             (doubt.as_str(), "fix the rules"),
+            ("`restore --skip-damaged` restores the rest", "add --skip-damaged"),
             ("the connection was lost", "run the command again"),
         ] {
             assert!(interruption(why).help.unwrap().contains(advice), "{why}");
