@@ -68,6 +68,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use jiff::tz::TimeZone;
 
+use crate::output::advice::Invocation;
 use crate::output::{Format, terminal};
 use crate::runtime::on_runtime;
 use global::Global;
@@ -102,9 +103,7 @@ pub struct Cli {
     #[command(subcommand)]
     command: Command,
     #[arg(skip)]
-    subject: Option<advice::Subject>,
-    #[arg(skip)]
-    connection: advice::Connection,
+    invocation: Invocation,
 }
 
 #[derive(Debug, Subcommand)]
@@ -240,11 +239,9 @@ impl Cli {
             .try_get_matches_from_mut(&arguments)
             .map_err(|error| usage_error::improve(error, Cli::definition(), &arguments))?;
 
-        let subject = advice::Subject::of(&command, &matches);
-        let connection = advice::Connection::of(&matches);
+        let invocation = advice::invocation(&command, &matches);
         let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
-        cli.subject = subject;
-        cli.connection = connection;
+        cli.invocation = invocation;
         if cli.global.json {
             cli.global.output = Format::Json;
         }
@@ -269,17 +266,13 @@ pub fn main() -> ExitCode {
         terminal::detect(cli.command.zone());
     }
 
-    let connection = std::mem::take(&mut cli.connection);
-    connection.remember();
+    let invocation = std::mem::take(&mut cli.invocation);
+    invocation.remember();
 
-    let subject = cli.subject.take();
     match run(cli) {
         Ok(()) => Exit::Ok.into(),
         Err(mut error) => {
-            if let Some(subject) = subject {
-                subject.complete_error(&mut error);
-            }
-            connection.complete_error(&mut error);
+            invocation.complete_error(&mut error);
             format.print_failure(&error);
             error.exit.into()
         }

@@ -5,14 +5,14 @@ use std::io::{BufRead, IsTerminal, Write};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 
-use crate::output::{Format, zoned};
+use crate::output::{Format, advice, zoned};
 
 /// Asks the user to type the name, unless `yes`. `about` is the sentence that says what will happen.
 pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
     let stdin = std::io::stdin();
     let terminal = stdin.is_terminal();
     decide(
-        &zoned(about),
+        &zoned(&advice::completed(about)),
         name,
         yes,
         terminal,

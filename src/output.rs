@@ -1,5 +1,6 @@
 //! Output of commands: tables for people, JSON for scripts. Results go to standard output, everything else to standard error.
 
+pub mod advice;
 mod layout;
 pub mod terminal;
 pub mod times;
@@ -27,8 +28,13 @@ pub enum Format {
 }
 
 impl Format {
-    /// Prints a result in this form.
+    /// Prints a result in this form, and completes the commands that its text advises.
     pub fn print<T: Serialize>(self, result: &T, text: impl FnOnce(&T) -> String) -> Outcome {
+        self.print_with_user_text(result, |result| advice::completed(&text(result)))
+    }
+
+    /// Prints a result with comments or documents, which may look like advice. The caller completes its own advice.
+    pub fn print_with_user_text<T: Serialize>(self, result: &T, text: impl FnOnce(&T) -> String) -> Outcome {
         match self {
             Format::Table | Format::Csv => print(&zoned(text(result).trim_end())),
             Format::Json => {
@@ -38,10 +44,10 @@ impl Format {
         }
     }
 
-    /// Prints a failure to standard error in this form.
+    /// Prints a failure to standard error in this form. Its advice is complete already.
     pub fn print_failure(self, error: &CommandError) {
         match self {
-            Format::Table | Format::Csv => remark(&error.to_string()),
+            Format::Table | Format::Csv => errln!("{}", zoned(&error.to_string())),
             Format::Json => errln!("{}", error.json()),
         }
     }
@@ -64,9 +70,9 @@ pub fn is_pipe_closed(written: std::io::Result<()>) -> Outcome<bool> {
     }
 }
 
-/// Prints a plan, a warning or an error to standard error, with its times in the command's zone.
+/// Prints a plan or a warning to standard error, with complete advice and with its times in the command's zone.
 pub fn remark(text: &str) {
-    errln!("{}", zoned(text));
+    errln!("{}", zoned(&advice::completed(text)));
 }
 
 /// A text with its times in the command's zone.

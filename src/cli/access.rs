@@ -136,7 +136,7 @@ impl Access {
             }
             Access::Log => {
                 let entries: Vec<AuditView> = client.get("/api/v1/access/log").await?;
-                format.print(&entries, |entries| log(entries))
+                format.print_with_user_text(&entries, |entries| log(entries))
             }
             Access::Revoke {
                 name, dry_run: true, ..

@@ -1,109 +1,165 @@
-//! Completes the commands that an error advises.
+//! Reads the parts of a command line that advised commands repeat.
 //!
-//! The code that reads a backup knows neither the name of its deployment nor the user's command line, so its advice has the
-//! placeholder `NAME`. The command that prints the error knows both.
+//! Values from environment variables are left out, since a pasted command inherits them.
 
-mod connection;
-
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, FromArgMatches};
-use headwater_client::failure::CommandError;
-use headwater_model::DeploymentName;
+use headwater_protocol::redact;
 
 use crate::cli::from_store::FromStore;
-pub use connection::{Connection, with_connection};
+use crate::output::advice::{Invocation, Subject};
 
-/// The advised commands that can read a store by themselves.
-const WITHOUT_DAEMON: [&str; 3] = ["open", "restore", "timeline"];
-/// The other advised commands whose `NAME` is the deployment that was being read.
-const WITH_DAEMON: [&str; 5] = ["changes", "deployment show", "diff", "verify data", "verify status"];
+/// The invocation of a parsed command line.
+pub fn invocation(program: &Command, matches: &ArgMatches) -> Invocation {
+    let typed = |id: &str| {
+        if matches.value_source(id) != Some(ValueSource::CommandLine) {
+            return None;
+        }
+        let values = matches.get_raw(id)?;
+        Some(Vec::from_iter(values.map(|value| value.to_string_lossy())).join(","))
+    };
 
-/// The backup that a command works on.
-#[derive(Debug)]
-pub struct Subject {
-    /// `None` if the user has left the name out, since there is only one deployment.
-    deployment: Option<String>,
-    /// The options with which the command reads a store by itself.
-    store_options: Vec<String>,
+    // The key of an agent permits no other command.
+    let is_agent = matches.subcommand_name() == Some("agent");
+    Invocation {
+        service: typed("service").as_deref().map(shown_addresses),
+        key_file: if is_agent { None } else { typed("key_file") },
+        ca_file: typed("ca_file"),
+        ..subject_and_store(program, matches).unwrap_or_default()
+    }
 }
 
-impl Subject {
-    /// A deployment of the running daemons.
-    pub fn named(name: &DeploymentName) -> Subject {
-        Subject {
-            deployment: Some(name.to_string()),
-            store_options: Vec::new(),
-        }
+/// The backup that a command works on, or `None` if it takes no deployment.
+fn subject_and_store(command: &Command, matches: &ArgMatches) -> Option<Invocation> {
+    if let Some((name, matches)) = matches.subcommand() {
+        return subject_and_store(command.find_subcommand(name)?, matches);
     }
 
-    /// The subject of a parsed command line, or `None` if its command takes no deployment.
-    pub fn of(command: &Command, matches: &ArgMatches) -> Option<Subject> {
-        if let Some((name, matches)) = matches.subcommand() {
-            return Subject::of(command.find_subcommand(name)?, matches);
-        }
+    let mut ids = command.get_positionals().map(|argument| argument.get_id().as_str());
+    let id = ids.find(|id| ["name", "source"].contains(id))?;
+    let typed = matches.get_raw(id).and_then(|mut values| values.next()?.to_str());
+    // Not every advised command takes the form NAME/MEMBER.
+    let deployment = typed.and_then(|name| name.split('/').next()).map(str::to_owned);
 
-        let mut ids = command.get_positionals().map(|argument| argument.get_id().as_str());
-        let id = ids.find(|id| ["name", "source"].contains(id))?;
-        let typed = matches.get_raw(id).and_then(|mut values| values.next()?.to_str());
-        // Not every advised command takes the form NAME/MEMBER.
-        let deployment = typed.and_then(|name| name.split('/').next()).map(str::to_owned);
+    let store_options = if command.get_groups().any(|group| group.get_id() == "without_daemon") {
+        FromStore::from_arg_matches(matches).ok()?.as_typed()
+    } else {
+        Vec::new()
+    };
+    Some(Invocation {
+        subject: deployment.map_or(Subject::Omitted, Subject::Named),
+        store_options,
+        ..Invocation::default()
+    })
+}
 
-        let store_options = if command.get_groups().any(|group| group.get_id() == "without_daemon") {
-            FromStore::from_arg_matches(matches).ok()?.as_typed()
-        } else {
-            Vec::new()
-        };
-        Some(Subject {
-            deployment,
-            store_options,
-        })
+/// A list with a login becomes a placeholder, since a comma may be part of its password.
+fn shown_addresses(list: &str) -> String {
+    if list.contains('@') {
+        return "URL".to_owned();
     }
-
-    /// The text with this subject in the place of each `NAME` that stands for it.
-    pub fn complete(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        for command in WITHOUT_DAEMON.into_iter().chain(WITH_DAEMON) {
-            let start = format!("headwater {command}");
-            let mut words = vec![start.clone()];
-            words.extend(self.deployment.clone());
-            if WITHOUT_DAEMON.contains(&command) {
-                words.extend_from_slice(&self.store_options);
-            }
-            text = text.replace(&format!("{start} NAME"), &words.join(" "));
-        }
-        text
-    }
-
-    /// Completes the message and the help of an error.
-    pub fn complete_error(&self, error: &mut CommandError) {
-        error.message = self.complete(&error.message);
-        error.help = error.help.as_deref().map(|help| self.complete(help));
-    }
+    Vec::from_iter(list.split(',').map(redact::argument)).join(",")
 }
 
 #[cfg(test)]
 mod tests {
+    use headwater_client::exit::Exit;
+    use headwater_client::failure::CommandError;
+
+    use super::*;
     use crate::cli::Cli;
 
-    #[test]
-    fn advice_gets_the_deployment_and_the_store_of_the_failed_command() {
-        let subject = |line: &str| Cli::read(format!("headwater {line}").split(' ')).unwrap().subject;
-        let advice = |timeline: &str, verify: &str| {
-            format!("`headwater timeline{timeline}`, `headwater verify data{verify}`, `headwater deployment add NAME`")
-        };
+    fn typed(line: &str) -> Invocation {
+        Cli::read(format!("headwater {line}").split(' ')).unwrap().invocation
+    }
 
-        for (line, timeline, verify) in [
-            ("query shop/rs1 a.b", " shop", " shop"),
-            ("query a.b", "", ""),
-            ("hold add shop --at latest", " shop", " shop"),
-            (
-                "restore shop --at latest --to-dir d --store s3://b/p?region=eu",
-                " shop --store 's3://b/p?region=eu'",
-                " shop",
-            ),
+    #[test]
+    fn an_advised_command_gets_the_typed_options_that_it_needs() {
+        let invocation = typed("--key-file k$ alerts list --service=http://a:1,http://b:2 --ca-file c");
+        let all = " --service http://a:1,http://b:2 --key-file 'k$' --ca-file c";
+
+        for (command, added) in [
+            ("hold release shop 1", all),
+            (r"changes shop --ns 'a.Ann'\''s `list`'", all),
+            ("agent --service URL", " --ca-file c"),
+            ("timeline shop --store file:s", ""),
+            ("daemon", ""),
         ] {
-            let completed = subject(line).unwrap().complete(&advice(" NAME", " NAME"));
-            assert_eq!(completed, advice(timeline, verify), "{line}");
+            let text = format!("it's `headwater {command}`, or `headwater status`.\nnext: headwater {command}\nend");
+            let expected = format!(
+                "it's `headwater {command}{added}`, or `headwater status{all}`.\nnext: headwater {command}{added}\nend"
+            );
+            assert_eq!(invocation.complete(&text), expected);
+            assert_eq!(invocation.complete(&expected), expected);
+            assert_eq!(typed("alerts list").complete(&text), text);
         }
-        assert!(subject("restores wait 1").is_none());
+    }
+
+    #[test]
+    fn advice_has_neither_a_password_nor_a_key_that_cannot_work() {
+        for (line, exit, added) in [
+            (
+                "status --service http://ann:se,cret@a:1",
+                Exit::Failed,
+                " --service URL",
+            ),
+            ("status --key-file k", Exit::Failed, " --key-file k"),
+            ("status --key-file k --ca-file c", Exit::Auth, " --ca-file c"),
+            ("agent --key-file k", Exit::Failed, ""),
+        ] {
+            let mut error = CommandError::new(exit, "`headwater doctor`").help("`headwater doctor`");
+            typed(line).complete_error(&mut error);
+            assert_eq!(error.message, format!("`headwater doctor{added}`"), "{line}");
+            assert_eq!(error.help, Some(error.message.clone()));
+        }
+    }
+
+    #[test]
+    fn data_that_look_like_advice_stay_as_they_are() {
+        let invocation = typed("verify source shop --ca-file c");
+        for data in [
+            r#"_id "é \" `headwater timeline NAME`""#,
+            r#"_id "cut off…"#,
+            "shop.next: headwater status",
+            "shop.`headwater status\n",
+        ] {
+            assert_eq!(
+                invocation.complete(&format!("fault: {data}; see `headwater status`")),
+                format!("fault: {data}; see `headwater status --ca-file c`")
+            );
+        }
+    }
+
+    #[test]
+    fn advice_gets_the_deployment_and_the_store_of_the_command() {
+        let from_store = "query shop a.b --store s3://b/p?region=eu";
+        let timeline = "timeline shop --store 's3://b/p?region=eu'";
+
+        for (line, advised, expected) in [
+            ("query shop/rs1 a.b", "verify data NAME", "verify data shop"),
+            ("query a.b", "open NAME --mongod", "open --mongod"),
+            ("hold add shop --at latest", "timeline NAME", "timeline shop"),
+            ("query shop a.b", "deployment add NAME", "deployment add NAME"),
+            ("restores wait 1", "timeline NAME", "timeline NAME"),
+            (from_store, "timeline NAME", timeline),
+            (from_store, "timeline shop", timeline),
+            (from_store, timeline, timeline),
+        ] {
+            let completed = typed(line).complete(&format!("`headwater {advised}`"));
+            assert_eq!(completed, format!("`headwater {expected}`"), "{line}");
+        }
+    }
+
+    #[test]
+    fn advice_after_a_read_of_the_store_does_not_assume_a_daemon() {
+        let invocation = typed("query shop a.b --config c");
+        assert_eq!(
+            invocation.complete("run `headwater verify data NAME`"),
+            "run `headwater timeline shop --config c` for other points in time (only a daemon can verify a backup)"
+        );
+        assert_eq!(
+            invocation.complete("`headwater changes NAME` shows it"),
+            "`headwater changes shop` (needs a daemon) shows it"
+        );
     }
 }

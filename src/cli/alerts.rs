@@ -6,8 +6,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
 
-use crate::cli::advice::with_connection;
-use crate::output::{Format, table};
+use crate::output::{Format, advice, table};
 
 /// List and acknowledge alerts.
 #[derive(Debug, Subcommand)]
@@ -36,12 +35,12 @@ impl Alerts {
         match self {
             Alerts::List => {
                 let views: Vec<AlertView> = client.get("/api/v1/alerts").await?;
-                format.print(&views, |views| list(views))
+                format.print_with_user_text(&views, |views| list(views))
             }
             Alerts::Ack { id, comment } => {
                 let request = Acknowledge { id, comment };
                 let view: AlertView = client.post("/api/v1/alerts/ack", &request).await?;
-                format.print(&view, |view| list(std::slice::from_ref(view)))
+                format.print_with_user_text(&view, |view| list(std::slice::from_ref(view)))
             }
             Alerts::Test => {
                 let tests: Vec<ChannelTest> = client.post_empty("/api/v1/alerts/test").await?;
@@ -56,7 +55,7 @@ impl Alerts {
 
 /// The text of an alert, and the channels whose notification failed.
 pub fn alert_text(view: &AlertView) -> String {
-    let text = with_connection(&view.text);
+    let text = advice::completed(&view.text);
     match &view.undelivered {
         Some(reason) => format!("{text}; not notified: {reason}"),
         None => text,

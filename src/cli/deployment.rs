@@ -7,7 +7,6 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::{duration_text, milliseconds};
-use headwater_host::errln;
 use headwater_model::pattern::Pattern;
 use headwater_model::{BackupState, DeploymentName, NamespaceFilter};
 use headwater_mongo::{conversion, lookalikes};
@@ -21,7 +20,7 @@ use crate::cli::uri::Source;
 use crate::cli::waiting::Waiting;
 use crate::cli::{complete, deployment_name, losses, preview, status, timeline, trash, weakening};
 use crate::confirm;
-use crate::output::{Format, pairs, table};
+use crate::output::{Format, advice, pairs, remark, table};
 
 /// How long `add` waits for an agent to reach the source. The driver needs 10 s to report that no server answers.
 const REACHED_WITHIN: Duration = Duration::from_secs(14);
@@ -306,7 +305,7 @@ async fn update(
     if let Some(filter) = filter {
         let view: DeploymentView = client.post(&format!("{}/filter", route(name)), &filter).await?;
         match source {
-            Some(_) => errln!("{}", filtered_text(&view)),
+            Some(_) => remark(&filtered_text(&view)),
             None => format.print(&view, filtered_text)?,
         }
     }
@@ -412,7 +411,8 @@ fn added_text(view: &DeploymentView) -> String {
     {
         Some(reason) => format!(
             "{name} is added ({uri}), but its source was not reached yet: {reason}\nAgents keep trying. If the connection string is \
-             wrong: headwater deployment update {name} --uri …"
+             wrong: {}",
+            advice::command(&format!("headwater deployment update {name} --uri …"))
         ),
         None if !view.replica_sets.is_empty() => {
             format!("{name} is added ({uri}); an agent has reached it.\nnext: headwater status")

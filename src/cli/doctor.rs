@@ -8,11 +8,10 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::Host;
 use headwater_protocol::diagnosis::{Diagnosis, Severity};
 
-use crate::cli::advice::with_connection;
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::diagnosis::{self, HERE};
-use crate::output::{aligned, counted, terminal, wrapped, zoned};
+use crate::output::{advice, aligned, counted, terminal, wrapped, zoned};
 
 /// On a narrower terminal, each text goes below the name of its test.
 const WIDE_TERMINAL: usize = 120;
@@ -105,12 +104,12 @@ fn report_text(diagnoses: &[Diagnosis], width: Option<usize>) -> String {
         (Severity::Failed, "FAILED"),
     ] {
         for diagnosis in diagnoses.iter().filter(|diagnosis| diagnosis.severity == severity) {
-            let text = zoned(&with_connection(&diagnosis.text));
+            let text = zoned(&advice::completed(&diagnosis.text));
             // The help stays on one line, since it may have a command to copy.
             let help = diagnosis
                 .help
                 .iter()
-                .map(|help| format!("help: {}", with_connection(help)));
+                .map(|help| format!("help: {}", advice::completed(help)));
             if let Some(width) = narrow {
                 rows.push(vec![format!("{label:7}  {}: {}", diagnosis.subject, diagnosis.test)]);
                 let lines = wrapped(&text, width.saturating_sub(INDENT.len()))

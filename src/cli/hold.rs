@@ -11,7 +11,7 @@ use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, Holds
 use crate::cli::complete;
 use crate::cli::restore::point_in_time;
 use crate::confirm;
-use crate::output::{Format, counted, table, warning};
+use crate::output::{Format, advice, counted, table, warning};
 use crate::restore_point;
 
 /// Keep the state before a loss until it is released.
@@ -85,7 +85,7 @@ impl Hold {
                 for name in &names {
                     views.push(client.get(&route(name)).await?);
                 }
-                return format.print(&views, |views| list(views));
+                return format.print_with_user_text(&views, |views| list(views));
             }
             Hold::Add { name, at, reason } => client.post(&route(&name), &HoldRequest { at, reason }).await?,
             Hold::Release { name, number, yes } => {
@@ -122,8 +122,8 @@ impl Hold {
             }
         };
 
-        format.print(&changed, |view| {
-            warning(view.behind.as_ref()) + &list(std::slice::from_ref(view))
+        format.print_with_user_text(&changed, |view| {
+            advice::completed(&warning(view.behind.as_ref())) + &list(std::slice::from_ref(view))
         })
     }
 }

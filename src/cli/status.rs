@@ -15,8 +15,8 @@ use headwater_protocol::admin::{BackupState, DeploymentView, Phase, ReplicaSetSt
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
-use crate::cli::advice::with_connection;
 use crate::cli::{complete, follower};
+use crate::output::advice::{self, Invocation};
 use crate::output::{Format, bytes, counted, seconds, table_with_minor};
 use crate::restore_point::short_position;
 
@@ -47,7 +47,7 @@ impl Status {
             keep_only(&mut status, name);
         }
 
-        format.print(&status, text)?;
+        format.print_with_user_text(&status, text)?;
         if self.check {
             expect_no_alerts(&status, self.unacknowledged)
         } else {
@@ -96,7 +96,7 @@ fn text(status: &StatusView) -> String {
         .filter(|deployment| is_unreached(&deployment.name));
     let unreached = unreached.map(|deployment| vec![deployment.name.to_string(), deployment.state.to_string()]);
     let rows = status.replica_sets.iter().map(row).chain(unreached).collect();
-    let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
+    let none = "Nothing is backed up yet. Start an agent.\nnext: headwater deployment add NAME --uri URI";
     let mut out = table_with_minor(&HEADER, &MINOR, rows, none) + &details(&status.replica_sets);
 
     out.extend(
@@ -132,8 +132,11 @@ fn text(status: &StatusView) -> String {
     }
 
     for problem in unalerted_problems(status) {
-        out.push_str(&format!("\nalert: {}", with_connection(problem)));
+        out.push_str(&format!("\nalert: {problem}"));
     }
+
+    // The comments on alerts are the user's text, so they are added afterwards.
+    let mut out = advice::completed(&out);
     for alert in &status.open_alerts {
         let seen = alert
             .acknowledged
@@ -158,7 +161,7 @@ pub fn filter_line(name: &DeploymentName, filter: &NamespaceFilter) -> String {
 pub fn warnings(name: &DeploymentName, warnings: &[String]) -> String {
     warnings
         .iter()
-        .map(|text| format!("\nwarning: {name}: {}", with_connection(text)))
+        .map(|text| format!("\nwarning: {name}: {}", Invocation::about(name).complete(text)))
         .collect()
 }
 
@@ -192,7 +195,8 @@ pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
             reasons.push(problem);
         }
         for reason in reasons {
-            out.push_str(&format!("\nproblem: {}: {}", set.name, with_connection(reason)));
+            let reason = Invocation::about(set.name.deployment()).complete(reason);
+            out.push_str(&format!("\nproblem: {}: {reason}", set.name));
         }
     }
     out
@@ -292,9 +296,7 @@ pub fn versions(sets: &[ReplicaSetStatus]) -> String {
         let advice = if mark == Support::Tested.text() {
             String::new()
         } else {
-            with_connection(&format!(
-                "; `headwater verify source {name} --full` compares the backup with it"
-            ))
+            format!("; `headwater verify source {name} --full` compares the backup with it")
         };
         Some(format!("\nversion: {name}: MongoDB {version}, {mark}{advice}"))
     });

@@ -100,7 +100,7 @@ fn text(timeline: &TimelineView) -> String {
 
     let rows = timeline.ranges.iter().map(row).collect();
     let header = ["replica set", "any point in time from", "to", "length"];
-    let mut ranges = table(&header, rows, "Nothing can be restored yet; see headwater status.");
+    let mut ranges = table(&header, rows, "Nothing can be restored yet; see `headwater status`.");
 
     for range in &timeline.whole_cluster {
         let from = restore_point::position(range.from);

@@ -61,7 +61,16 @@ async fn serve_requests(
             true = has_closed => return Ok(()),
         };
         if request.wants_reply {
-            let message = header.reply(&reply.unwrap_or_else(Error::reply));
+            let reply = reply.unwrap_or_else(|mut error| {
+                // Complete advice has addresses and paths, which a client must not see before its login.
+                if peer.may_read {
+                    error.message = (server.complete_advice)(&error.message);
+                }
+                error.reply()
+            });
+            let message = header.reply(&reply);
+            drop(reply);
+
             // A cursor has moved on already, so its reply is sent even if the memory is full.
             let _reply_memory = memory.reserve(message.len());
             send(&mut stream, message).await?;

@@ -40,3 +40,4 @@ pub use catalog::Catalog;
 pub use listener::{Settings, serve};
 pub use login::Account;
 pub use remote::Daemon;
+pub use server::CompleteAdvice;

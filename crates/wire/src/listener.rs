@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cursors::Cursors;
 use crate::remote::Remote;
-use crate::server::Server;
+use crate::server::{CompleteAdvice, Server};
 use crate::{Account, Catalog, Daemon, connection};
 
 /// How often idle cursors are closed, and how long the listener waits after an error such as too many open files.
@@ -37,6 +37,8 @@ pub struct Settings {
     pub tls: Option<TlsAcceptor>,
     /// The server ends after this time without a command. The heartbeats of drivers do not count.
     pub idle_timeout: Duration,
+    /// Only the caller knows the command line that advised commands must repeat.
+    pub complete_advice: CompleteAdvice,
 }
 
 /// Serves clients, and returns after the idle timeout.
@@ -53,6 +55,7 @@ pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
         cursors: Cursors::default(),
         account: settings.account,
         tls: settings.tls,
+        complete_advice: settings.complete_advice,
         started: Instant::now(),
         running,
     });

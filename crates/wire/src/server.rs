@@ -10,6 +10,9 @@ use crate::Account;
 use crate::cursors::Cursors;
 use crate::remote::Remote;
 
+/// Completes the commands that the message of an error advises.
+pub type CompleteAdvice = Box<dyn Fn(&str) -> String + Send + Sync>;
+
 /// What all connections use.
 pub(crate) struct Server {
     /// The deployment and the point in time, for messages.
@@ -18,6 +21,7 @@ pub(crate) struct Server {
     pub cursors: Cursors,
     pub account: Option<Account>,
     pub tls: Option<TlsAcceptor>,
+    pub complete_advice: CompleteAdvice,
     pub started: Instant,
     /// The number of running commands.
     pub running: watch::Sender<usize>,

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::Apply;
 use crate::cli::global::Global;
+use crate::output::advice;
 use crate::signals;
 
 /// Kubernetes takes up to a minute to update a mounted Secret, so reading more often would gain nothing.
@@ -42,7 +43,8 @@ pub async fn run(command: &Apply, global: &Global) -> Outcome {
                 due = None;
                 if let Err(error) = outcome {
                     pause = LONGEST_PAUSE.min(pause * 2);
-                    errln!("error: {}; trying again in {} s", error.one_line(), pause.as_secs());
+                    let message = advice::completed(&error.one_line());
+                    errln!("error: {message}; trying again in {} s", pause.as_secs());
                     due = Some(Instant::now() + pause);
                 }
             }

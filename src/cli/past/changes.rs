@@ -92,7 +92,7 @@ impl Changes {
         let mut result = json!(answer.facts);
         result["bursts"] = json!(bursts);
         result["incidents"] = json!(incidents);
-        format.print(&result, |_| {
+        format.print_with_user_text(&result, |_| {
             let mut rows = Vec::from_iter(&bursts);
             if is_summary && request.find_incidents {
                 rows = summary_rows(&bursts, &incidents);

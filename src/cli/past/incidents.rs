@@ -9,7 +9,7 @@ use headwater_protocol::undo::Selection;
 use super::selection::options;
 use super::{printable, quoted};
 use crate::cli::deployment_name::Named;
-use crate::output::pairs;
+use crate::output::{advice, pairs};
 
 /// A command names at most this many collections, and otherwise their databases.
 const COLLECTIONS_NAMED: usize = 6;
@@ -43,11 +43,11 @@ pub(super) fn undo_command(source: &Named, selection: &Selection) -> String {
     match source.member {
         // The changes of one shard are only a part of what an undo would select.
         Some(_) => "search the whole deployment to get this command".to_owned(),
-        None => format!(
+        None => advice::command(&format!(
             "headwater undo {} {} --to-uri URI",
             source.deployment,
             options(selection)
-        ),
+        )),
     }
 }
 
@@ -154,17 +154,24 @@ fn inspection_commands(source: &Named, incident: &Incident) -> Vec<(&'static str
         .find(|part| !is_system(&part.namespace) && !part.is_database);
     if let Some(part) = first_collection {
         let namespace = quoted(&part.namespace);
-        lines.push(("  look", format!("headwater query {name} {namespace} --at {before}")));
+        lines.push((
+            "  look",
+            advice::command(&format!("headwater query {name} {namespace} --at {before}")),
+        ));
     }
     if !names.is_empty() {
         let includes = String::from_iter(names.iter().map(|name| format!(" --ns-include {}", quoted(name))));
         lines.push((
             "  compare",
-            format!("headwater diff {name}{includes} --from {before} --to {last} --show"),
+            advice::command(&format!(
+                "headwater diff {name}{includes} --from {before} --to {last} --show"
+            )),
         ));
         lines.push((
             "  restore",
-            format!("headwater restore {name} --at {before}{includes} --to-dir ./dump"),
+            advice::command(&format!(
+                "headwater restore {name} --at {before}{includes} --to-dir ./dump"
+            )),
         ));
     }
     lines

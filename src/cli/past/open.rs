@@ -33,6 +33,7 @@ use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::{pattern, point_in_time};
 use crate::cli::{complete, snapshot_id};
+use crate::output::advice::Invocation;
 use crate::output::{self, Format, print};
 use crate::restore_point::position;
 use crate::signals::stop_requested;
@@ -123,6 +124,7 @@ impl Open {
             options: self.limits.options(&source),
         };
         let name = source.deployment.to_string();
+        let invocation = Invocation::about(&source.deployment);
         let daemon = Box::new(Api {
             client: client.clone(),
             deployment: source.deployment,
@@ -139,6 +141,7 @@ impl Open {
             account,
             tls,
             idle_timeout,
+            complete_advice: Box::new(move |message: &str| invocation.complete(message)),
         };
         tokio::select! {
             () = headwater_wire::serve(host, listener, settings) => errln!("Closed after {} without a query.", self.idle_timeout_text()),

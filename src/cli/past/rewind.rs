@@ -19,7 +19,7 @@ use crate::cli::deployment_name::{self, Named};
 use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
 use crate::confirm;
-use crate::output::{Format, pairs};
+use crate::output::{Format, advice, pairs};
 
 /// Return a collection at the source to an earlier state.
 ///
@@ -137,7 +137,7 @@ impl Rewind {
             lines.push(("snapshot", format!("{snapshot} has the previous state")));
             lines.push((
                 "compare",
-                format!("headwater diff {name} --ns-include {ns} --from {from} --show"),
+                advice::command(&format!("headwater diff {name} --ns-include {ns} --from {from} --show")),
             ));
         }
         if let Some(run) = &view.run

@@ -10,6 +10,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_host::errln;
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::PastLine;
@@ -24,9 +25,9 @@ use super::next_command::{self, Arguments};
 use super::selection::SelectionOptions;
 use super::writing::{WriteOptions, is_rehearsal, undo_command};
 use super::{Limits, printable};
-use crate::cli::advice::{Subject, with_connection};
 use crate::cli::complete;
 use crate::cli::deployment_name::{self, Named};
+use crate::output::advice::Invocation;
 use crate::output::{self, Format, counted, pairs};
 use crate::{confirm, signals};
 
@@ -130,7 +131,8 @@ impl Undo {
         let has_work = report.view.write > 0 || !report.view.definitions.is_empty();
         if request.dry_run && !self.writing.dry_run && has_work {
             if format == Format::Table {
-                output::remark(&report.text(&source.deployment));
+                // The plan quotes documents, which may look like advice.
+                errln!("{}", output::zoned(&report.text(&source.deployment)));
             }
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
             confirm::typed(&about, source.deployment.as_str(), false)?;
@@ -143,7 +145,7 @@ impl Undo {
             report.facts.report_new_remarks(&plan.facts, format);
         }
 
-        format.print(&report, |report| report.text(&source.deployment))?;
+        format.print_with_user_text(&report, |report| report.text(&source.deployment))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
         if report.view.is_complete() {
             return Ok(());
@@ -200,7 +202,7 @@ impl Report {
                     PastLine::Conflict(mut conflict) => {
                         // The conflict of a document quotes its values, which must stay as they are.
                         if conflict.kind == ConflictKind::Definition {
-                            conflict.detail = with_connection(&Subject::named(name).complete(&conflict.detail));
+                            conflict.detail = Invocation::about(name).complete(&conflict.detail);
                         }
                         if let Some(file) = &mut file {
                             file.write_with(|out| writeln!(out, "{}", json!(conflict)))?;

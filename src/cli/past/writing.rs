@@ -8,6 +8,7 @@ use headwater_model::DeploymentName;
 use headwater_protocol::admin::ServerView;
 
 use crate::cli::{typed, uri};
+use crate::output::advice;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct WriteOptions {
@@ -39,7 +40,7 @@ impl WriteOptions {
 
 /// The command that takes back the writes of a run.
 pub(super) fn undo_command(name: &DeploymentName, run: &str) -> String {
-    format!("headwater undo {name} --written-by {run} --to-uri URI")
+    advice::command(&format!("headwater undo {name} --written-by {run} --to-uri URI"))
 }
 
 /// Whether a run wrote to a copy. The backup never gets those writes, so no command takes them back.

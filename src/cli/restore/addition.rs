@@ -8,6 +8,7 @@ use headwater_protocol::redact;
 
 use super::Restore;
 use crate::cli::past::quoted;
+use crate::output::advice;
 
 /// Accounts, settings or both, in words.
 pub(super) fn kinds(accounts: bool, settings: bool) -> Option<&'static str> {
@@ -53,9 +54,10 @@ impl Restore {
             }
         }
         words.extend(self.from.as_typed());
-        words.push(self.target_of_addition());
 
-        Some(format!("to add the {what}: {}", words.join(" ")))
+        // The target comes last, since it may end in a pipe.
+        let command = advice::command(&words.join(" "));
+        Some(format!("to add the {what}: {command} {}", self.target_of_addition()))
     }
 
     fn target_of_addition(&self) -> String {

@@ -103,7 +103,7 @@ async fn fails(wire: &mut Wire, command: &str, code: i32, reason: &str) -> Resul
     let reply = wire.ask("shop", &written(command)?).await?;
     let names_a_server = reply
         .get_str("errmsg")
-        .is_ok_and(|message| message.contains("headwater open NAME --mongod"));
+        .is_ok_and(|message| message.contains("headwater open default --mongod"));
     ensure!(names_a_server || ![59, 115].contains(&code), "{command}: {reply}");
     ensure!(
         reply.get_i32("code").ok() == Some(code) && reply.get_str("errmsg")?.contains(reason),

@@ -69,7 +69,7 @@ pub(super) async fn until_written(file: &Path, part: &str) -> Result<String> {
 /// Pastes the `open` of a message, and returns its process with a client.
 async fn opened(headwater: &Headwater, message: &str) -> Result<(Process, mongodb::Client)> {
     let output = headwater.folder().join("open.txt");
-    let mut open = headwater.pasted(message, "open", &[("NAME", "default"), ("TIME", "latest")])?;
+    let mut open = headwater.pasted(message, "open", &[("TIME", "latest")])?;
     let path = format!(
         "{}:{}",
         xtask::mongod::install("8.0")?.display(),
