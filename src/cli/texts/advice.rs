@@ -146,7 +146,7 @@ fn all_advice_is_listed_with_the_test_that_pastes_it() {
             [file, command, test] => {
                 listed.push(format!("{file} | {command}"));
                 let is_pasted = read(&format!("tests/tests/end_to_end/{test}")).contains(&format!("\"{command}\""));
-                if !is_pasted && !test.starts_with("not pasted: ") {
+                if !is_pasted {
                     problems.push(format!("the test does not have the command: {line}"));
                 }
             }

@@ -212,8 +212,12 @@ fn check_error(view: &CheckView) -> CommandError {
         );
         return error.help(match view.copy {
             Some(_) => format!(
-                "the primary store could not heal the copy; `headwater snapshot take {}` gives it a new snapshot",
-                set.deployment()
+                "the primary store could not heal the copy, and may have the same damage. Run these in order:\n  \
+                 `headwater verify data {set} --full` finds what the primary store has lost\n  \
+                 `headwater verify source {name}` reads that from the source again\n  \
+                 `headwater snapshot take {name} --wait` gives both stores an intact snapshot\n\
+                 Older snapshots may stay damaged until they expire",
+                name = set.deployment()
             ),
             None => format!("`headwater verify status {set}` shows what is affected"),
         });

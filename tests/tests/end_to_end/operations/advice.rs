@@ -1,6 +1,7 @@
 //! What restores, `open`, alerts, `doctor` and a recovery print works when it is pasted, with a bucket, TLS, encryption and a source
 //! with access control. The shell has no settings but the address of the service and the credentials of the bucket.
 
+mod limits;
 mod rare_states;
 mod states;
 

@@ -24,7 +24,7 @@ use crate::source::changes::rename;
 use crate::versions::double::{Double, results};
 
 /// A source with ten orders that is not protected yet. It is compared only on request.
-async fn with_orders(release: &str) -> Result<Case> {
+pub(super) async fn with_orders(release: &str) -> Result<Case> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(server(release)).await?;
     fill(source.client(), "orders", 0..10).await?;
@@ -265,11 +265,11 @@ async fn advice_on_the_same_damage_in_both_stores_works() -> Result<()> {
     let source = shop::source(&env).await?;
     let vault = env.new_folder("vault")?;
     let copy = format!("file:{}", vault.display());
-    let mut headwater = copying(env.headwater()?, &copy, "");
+    // Only the advised commands repair the backup.
+    let mut headwater = copying(env.headwater()?, &copy, "").with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
     protect(&mut headwater, &source, &[]).await?;
     until_catalogued(&headwater, &copy).await?;
 
-    // Without an agent, the source cannot heal the primary store before the copy is checked.
     headwater.agent()?.kill()?;
     headwater.daemon()?.kill()?;
     flip(objects(&headwater, "/blocks/")?.first().context("no packs")?, |len| {
@@ -280,13 +280,24 @@ async fn advice_on_the_same_damage_in_both_stores_works() -> Result<()> {
 
     let error = until_printed(
         &headwater,
-        "verify data default --full --copy vault",
+        "verify data default --full --copy vault --key-file node/admin.key",
         "could not heal the copy",
     )
     .await?;
     headwater.start_agent().await?;
     shop::change(&headwater, &source).await?;
-    headwater.paste(&error, "snapshot take", &[]).await.map(drop)
+
+    let (_, help) = error.split_once("could not heal the copy").context("no help")?;
+    let check = headwater.pasted(help, "verify data", &[])?;
+    says(&Headwater::end(check).await?, 10, &["lost: shop."])?;
+    headwater.paste(help, "verify source", &[]).await?;
+    let taken = headwater.paste(help, "snapshot take", &[]).await?;
+    says(&taken, 0, &["--to-dir ./dump --key-file node/admin.key"])?;
+    headwater.paste(&taken.stdout, "restore", &[]).await?;
+
+    until_catalogued(&headwater, &copy).await?;
+    let restore = format!("restore default --at snapshot:latest --to-dir copied --store {copy}");
+    headwater.printed(&restore, 0).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -437,4 +448,47 @@ async fn advice_on_a_node_that_is_lost_during_an_upgrade_works() -> Result<()> {
     let is_upgraded = |view: &Value| (view["nodes"].as_array()?.len() == 2 && view["upgrade"].is_null()).then_some(());
     trio.until("the end of the upgrade", &["cluster", "status"], is_upgraded)
         .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds release 0.2.0"]
+async fn advice_on_a_hold_in_a_cluster_without_a_trash_works() -> Result<()> {
+    let old = tokio::task::block_in_place(|| headwater_at(RELEASES[1].commit))?;
+    let env = TestEnvironment::new().await?;
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?;
+    let new = headwater.binary().to_owned();
+    headwater.run_binary(&old);
+    let mut trio = ThreeDaemons::start(headwater, 3).await?;
+    trio.until_whole().await?;
+
+    // The third daemon keeps the cluster at its feature level. It is stopped, so that it cannot lead.
+    trio.upgrade_commands(&new);
+    for number in [0, 1] {
+        trio.daemon(number)?.kill()?;
+        trio.upgrade_daemon(number, &new)?;
+        trio.start_daemon(number).await?;
+        trio.until_whole().await?;
+    }
+    trio.start_agent(0)?;
+    ask(
+        trio.commands(),
+        &format!("deployment add default --uri {}", source.uri()),
+    )
+    .await?;
+    until_complete(trio.commands()).await?;
+    let hold = ["hold", "add", "default", "--at", "latest"];
+    trio.until("the hold", &hold, |_| Some(())).await?;
+    trio.daemon(2)?.kill()?;
+    trio.ask_all_but(Some(2));
+
+    let remove = "deployment remove default --yes";
+    let error = until_printed(trio.commands(), remove, "there is no trash before").await?;
+    until("the release", || async {
+        Ok(trio.commands().paste(&error, "hold release", &[]).await.ok())
+    })
+    .await?;
+    until_printed(trio.commands(), remove, "default is removed")
+        .await
+        .map(drop)
 }

@@ -52,7 +52,7 @@ fn login(case: &Case) -> String {
 /// Repeats a command line until it prints this part, and returns all that it printed.
 pub(super) async fn until_printed(headwater: &Headwater, line: &str, part: &str) -> Result<String> {
     until(part, || async {
-        let ended = headwater.run(line.split(' ')).await?;
+        let ended = Headwater::end(headwater.shell(line)).await?;
         Ok(Some(ended.stdout + &ended.stderr).filter(|printed| printed.contains(part)))
     })
     .await
@@ -222,7 +222,7 @@ async fn advice_on_agents_and_keys_works() -> Result<()> {
     let alert = until_printed(headwater, "alerts list", "no agent has reported").await?;
     let diagnosis = until_printed(headwater, "doctor", "no agent answered").await?;
     let update = format!(
-        "deployment update twin --uri {}",
+        "deployment update twin --uri '{}'",
         login(&case).replace("127.0.0.1", "localhost")
     );
     let error = until_printed(headwater, &update, "no agent tested").await?;
