@@ -3,6 +3,9 @@
 //! An *episode* is one occurrence of an alert, from its start to its end. A channel gets the difference between what it was told
 //! and the present, and no history. So of an episode that it missed it gets only the end, which pages nobody. The control state
 //! records what each channel was told; below feature level 3 only what all were told, and a new leader may repeat the rest.
+//!
+//! Begin with [`Notifier::round`]. It lists the pending notices, starts a task for each channel that is owed some, collects the
+//! results, and turns them into commands. A channel may *reject* one notice and take the next, or *fail*, which pauses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,6 +51,7 @@ struct PendingNotice<'a> {
 impl PendingNotice<'_> {
     /// Whether the recipient still has to get this notice.
     fn is_owed_to(&self, recipient: &str, now_ms: i64) -> bool {
+        // `told` has each recipient that got a notice of the episode, with `true` if that was its end.
         let knows_start = |episode: &Alert| episode.begin_delivered || episode.told.contains_key(recipient);
         let Some(ended_ms) = self.episode.ended_ms else {
             return !knows_start(self.episode);
@@ -271,6 +275,7 @@ impl Notifier {
 
         let failure = join_reasons(&reasons.collect());
         let mut commands = Vec::new();
+        // If only some channels have the notice, record which, so that a new leader does not notify them again.
         if !missing.is_empty() && !notified.is_empty() && level.has(Feature::AlertDelivery) {
             let recipients = notified
                 .iter()
@@ -284,6 +289,7 @@ impl Notifier {
             });
         }
 
+        // Without a `failure`, this command says that all channels have the notice. With one, it records why some do not.
         let is_new_failure = failure.is_some() && failure != pending.episode.undelivered;
         if missing.is_empty() || is_new_failure {
             commands.push(Command::AlertDelivered {

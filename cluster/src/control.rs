@@ -1,4 +1,7 @@
 //! The handle on the control state of the cluster.
+//!
+//! [`Control::state`] reads this member's own copy, and never waits. [`Control::submit`] changes the state, and works only on the
+//! leader; [`Control::submit_to_leader`] works on any member. The other methods show or change who leads and who votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -123,6 +126,7 @@ impl Control {
         self.check_level(&command)?;
 
         let deadline = Instant::now() + FORWARD_PATIENCE;
+        // The error at the deadline. It becomes `Unknown` once a leader may have got the command.
         let mut error = ControlError::NoLeader;
         loop {
             if self.is_partitioned() {
@@ -134,6 +138,7 @@ impl Control {
                 continue;
             }
 
+            // Try this member first. If it does not lead, its answer may name the one that does.
             let leader = match serve::submit(Some(&self.mailbox), command.clone()).await {
                 Err(ControlError::NotLeader { leader }) => leader.filter(|leader| *leader != self.node),
                 other => return other.map(|(response, _)| response),

@@ -1,5 +1,11 @@
 //! The supervisor of a deployment on this node. For each replica set of it that the node owns, it runs the actors that the
 //! phase requires. Raft assigns single replica sets, so the shards of a cluster may have a supervisor on each of several nodes.
+//!
+//! A replica set is first in `opening`, and then in `running`, or in `failures` until the next attempt. It leaves `running` when
+//! its epoch changes, and dropping its entry stops its actors.
+//!
+//! An actor is *fenced* when its epoch is rejected. Usually another node has taken over, and the control state soon shows that.
+//! For the case that it does not, see `exit_if_still_owner`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +41,7 @@ const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct DeploymentSupervisor {
     name: DeploymentName,
     ownership: Arc<Ownership>,
+    /// Lets followers check that their target is no protected source.
     sources: Arc<dyn Sources>,
     slot: Arc<ActorSlot>,
     running: BTreeMap<ReplicaSetId, Running>,

@@ -1,5 +1,8 @@
 //! The actor for object locks: it extends those of everything in the stores, and records until when.
 //!
+//! A bucket locks each new object for the period of its default retention, its *rule*. A backup needs old objects for longer, so
+//! an *extension* goes through the bucket in many steps, and locks each object for one period from the extension's start.
+//!
 //! Write order: every lock, then the record. A new leader starts an interrupted extension again.
 
 use std::sync::Arc;
@@ -57,6 +60,7 @@ pub(crate) struct LockKeeper {
 
 struct LockedStore {
     bucket: S3Bucket,
+    /// What the control state shall say about its locks.
     record: StoreLocks,
     /// When the bucket's default retention (its *rule*) is read again.
     next_check: Instant,

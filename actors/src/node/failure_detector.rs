@@ -1,5 +1,8 @@
 //! The actor that pings every other node, and stands for election if the leader's port refuses connections. What counts as
 //! lost is decided by [`Heartbeats`].
+//!
+//! [`Peers`] is what the rest of the daemon reads, and it outlives restarts of the actor. A step lasts one round of pings.
+//! Pings, an election and a search for moved nodes may take longer, so they are futures in the actor, which each step polls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +40,7 @@ pub(crate) struct PingReceived(NodeId);
 /// All nodes, as this one sees them.
 pub struct Peers {
     pub(super) member: Arc<Member>,
+    /// The root of this node's tree of actors.
     tree: Arc<ActorSlot>,
     heartbeats: watch::Sender<Heartbeats>,
     /// Published by the disk monitor.
@@ -163,6 +167,7 @@ impl Peers {
 pub(crate) struct FailureDetector {
     peers: Arc<Peers>,
     leadership: Arc<Leadership>,
+    /// The pings under way, also those of earlier rounds. Each gives `None` if it was neither answered nor refused.
     pings: FuturesUnordered<LocalBoxFuture<'static, (NodeId, Option<Pinged>)>>,
     /// The one attempt to replace the leader that may be in progress.
     election: FuturesUnordered<LocalBoxFuture<'static, ()>>,
@@ -217,6 +222,7 @@ impl FailureDetector {
         self.replace_refusing_leader();
     }
 
+    /// Wakes the leader's scheduler if other nodes are lost or leaving than before, so that it reassigns their work at once.
     fn wake_scheduler_on_change(&mut self) {
         let mut health = self.peers.health();
         let timeouts = self.peers.member.ctx.tuning.node_timeouts;
@@ -260,8 +266,8 @@ impl FailureDetector {
         self.search.push(search.boxed_local());
     }
 
-    /// Stands for election if the leader's port refuses the connections of a majority. Only the last node of that majority does
-    /// so, so that the vote is not split.
+    /// Stands for election if the leader's port refuses the connections of a majority. Only the highest node of that majority
+    /// does so, so that the vote is not split.
     fn replace_refusing_leader(&mut self) {
         let member = &self.peers.member;
         let control = self.peers.member.ctx.control.clone();
@@ -278,7 +284,9 @@ impl FailureDetector {
         {
             tracing::warn!(%leader, "the leader's port refuses connections: this node stands for election");
             let election = async move {
-                control.replace_leader(leader, &refused[..voters.len() / 2]).await;
+                // Together with this node, these are the smallest majority.
+                let supporters = &refused[..voters.len() / 2];
+                control.replace_leader(leader, supporters).await;
                 // The election needs a moment to show, and a second one would disturb it.
                 tokio::time::sleep(PING_EVERY).await;
             };

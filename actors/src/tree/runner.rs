@@ -1,5 +1,11 @@
 //! The actix actor that runs every actor of the tree, one step at a time. A step is a future beside the mailbox, which so stays
 //! responsive.
+//!
+//! ```text
+//! waiting (`state` is Some)  -- timer, Wake or tell -->  in a step (`state` is None)  -- Ok -->  waiting
+//! ```
+//!
+//! A step that returns an error stops the runner, and leaves the error in the slot. `supervise.rs` decides about a restart.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -53,6 +59,7 @@ pub(crate) struct Runner<A: Supervised> {
     changes: Vec<Change<A>>,
     /// Whether a hint arrived during the running step, so that the next one must follow at once.
     is_woken: bool,
+    /// The timer that begins the next step.
     timer: Option<SpawnHandle>,
     slot: Arc<ActorSlot>,
 }
@@ -150,6 +157,7 @@ impl<A: Supervised> Runner<A> {
     /// Takes the state back, and returns the pause before the next step.
     fn finish_step(&mut self, mut actor: A, mut watcher: Watcher, next: NextStep) -> Duration {
         match &next {
+            // Unfinished work ends an earlier failure only if the watcher sees progress.
             NextStep::Again | NextStep::Soon => _ = watcher.probe(&self.slot),
             NextStep::After(_) | NextStep::Idle => self.slot.record_success(),
             NextStep::Retry(_, error) => {

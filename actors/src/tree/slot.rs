@@ -1,5 +1,15 @@
 //! An actor's slot in the tree. It outlives the actor's restarts, and shows how the actor is doing without a message, so
 //! that a stuck actor can be seen too.
+//!
+//! A slot knows three kinds of trouble:
+//!
+//! | trouble | begins when | ends when |
+//! |---|---|---|
+//! | an *open failure* | a step fails | the work finishes, or makes progress without having been blocked |
+//! | no progress | the actor is ended as hung | it makes progress, finishes, or reports a failure without ending |
+//! | a stuck thread | `beat` is not called for `SILENCE_MAX` | its thread runs it again |
+//!
+//! The last two are *stalls*.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -39,6 +49,7 @@ struct SlotState {
     since: Instant,
     /// When its thread last ran it.
     last_run: Instant,
+    /// How often it was restarted in all.
     restarts: u64,
     /// The time in Unix milliseconds, and the text. A success does not clear it.
     last_error: Option<(i64, String)>,
@@ -120,6 +131,7 @@ impl ActorSlot {
         self.role.longest_pause(Arc::strong_count(&self.node_metrics))
     }
 
+    /// Changes the state. Leaving `Restarting` counts as one restart.
     pub(super) fn enter(&self, state: ActorState) {
         let mut status = self.status.lock();
         let now = Instant::now();
@@ -151,19 +163,20 @@ impl ActorSlot {
     pub(super) fn record_failure(&self, error: &str, fatal: Option<&WorkError>) -> bool {
         self.metrics.failures.inc();
         let mut status = self.status.lock();
-        let before = status.failure.take();
-        let former = status.last_error.replace((self.host.clock.now_ms(), error.to_owned()));
+        let open_failure = status.failure.take();
+        let former_error = status.last_error.replace((self.host.clock.now_ms(), error.to_owned()));
         if fatal.is_none() {
+            // The step has returned, so the actor does not hang.
             status.stalled = None;
         }
 
-        let restarts_before = before.as_ref().map_or(0, |failure| failure.restarts);
+        let restarts_before = open_failure.as_ref().map_or(0, |failure| failure.restarts);
         status.failure = Some(OpenFailure {
-            since: before.as_ref().map_or_else(Instant::now, |failure| failure.since),
+            since: open_failure.as_ref().map_or_else(Instant::now, |failure| failure.since),
             is_blocked: matches!(fatal, Some(WorkError::Blocked(_))),
             restarts: if fatal.is_some() { restarts_before + 1 } else { 0 },
         });
-        before.is_none() || former.is_none_or(|(_, former)| former != error)
+        open_failure.is_none() || former_error.is_none_or(|(_, former_error)| former_error != error)
     }
 
     /// Ends the open failure, because the work is finished.
@@ -191,6 +204,7 @@ impl ActorSlot {
         (status.state == ActorState::Fenced).then(|| status.since.elapsed())
     }
 
+    /// Why the actor is stalled, if it is. A fenced actor no longer runs, so its silence says nothing about its thread.
     fn stall(&self, status: &SlotState) -> Option<Stall> {
         let lasted = |since: Instant| readable::seconds(since.elapsed().as_secs());
         if status.state != ActorState::Fenced && status.last_run.elapsed() > SILENCE_MAX {

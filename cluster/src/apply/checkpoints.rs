@@ -3,6 +3,10 @@
 //! After `open`, each member reports a no-op (`record_noop`). The latest of them is the checkpoint time, at which each member
 //! reports an image (`record_image`). The last image either *seals* the checkpoint, which turns the images into snapshots, or
 //! causes another attempt, because an operation across shards was running.
+//!
+//! A [`Part`] is what one member has reported in the present attempt. Between two attempts, `waits_for` names the operations
+//! that were running, until `resume` clears it. `quiet` says whether the balancer is stopped, and `doubt` why the sealed
+//! snapshots may not fit together.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +35,7 @@ pub(crate) fn remove_together(state: &mut State, set: &ReplicaSetId, id: &Snapsh
     }
 }
 
+/// Opens a checkpoint, unless another one is open. Repeating the command while it is open changes nothing.
 pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, reason: &str, asked_ms: i64) -> Answer {
     let stops_balancer = deployments::find(state, name)?.balancer.stop;
     if reason.len() > limits::NAME_MAX_BYTES {
@@ -111,6 +116,7 @@ fn forget_failed(checkpoints: &mut Checkpoints) {
         .collect();
     oldest_first.sort();
 
+    // One place stays free for the checkpoint that is being opened.
     for (_, id) in oldest_first.iter().rev().skip(REMEMBERED - 1) {
         checkpoints.all.remove(id);
     }
@@ -194,6 +200,7 @@ pub(crate) fn record_noop(
     Ok(Response::Done)
 }
 
+/// Records the image of a member. That of the last member ends the attempt.
 pub(crate) fn record_image(
     state: &mut State,
     set: &ReplicaSetId,
@@ -207,6 +214,7 @@ pub(crate) fn record_image(
     check_incarnation(set, replica_sets::find(state, set)?, image.incarnation)?;
 
     let checkpoint = checkpoint_for_report(state, set, id, attempt, epoch)?;
+    // An image may be earlier than the checkpoint time, since its member may have no entry at exactly that time.
     let Some(at) = checkpoint.at().filter(|at| image.at.ts <= *at) else {
         let message = format!(
             "the image {} of {set} is not at the cluster time of checkpoint {id}",

@@ -14,6 +14,7 @@ use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
+/// Queues a check. The caller's random `token` identifies a repeated request, which gets the same number.
 pub(crate) fn ask(
     state: &mut State,
     set: &ReplicaSetId,
@@ -116,6 +117,7 @@ pub(crate) fn set_scrub_cycle(state: &mut State, set: &ReplicaSetId, epoch: Epoc
     Ok(Response::Done)
 }
 
+/// Records the damage of an object. That replaces an earlier record, but for its time and the oplog that it had lost.
 pub(crate) fn record_damage(
     state: &mut State,
     set: &ReplicaSetId,

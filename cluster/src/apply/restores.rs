@@ -1,4 +1,8 @@
 //! Restores begin, advance and end.
+//!
+//! A restore is `Running`, and ends as `Finished`, `Cancelled` or `Failed`. A failed one can be resumed from its *cursor*, the
+//! position that it has last reported. While it runs, retention keeps the images that it `uses`. Its *verdict* is the result of
+//! reading the target back. A restore with `following` is a follower, which has limits of its own.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +17,7 @@ use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreSta
 use crate::state::State;
 use crate::text::shorten;
 
+/// Records a new restore. The caller's random `token` identifies a repeated request, which gets the same restore.
 pub(crate) fn create(
     state: &mut State,
     token: u64,
@@ -23,13 +28,13 @@ pub(crate) fn create(
     following: Option<&Following>,
 ) -> Answer {
     // Callers choose tokens, so each deployment has its own.
-    let is_visible = |existing: &Restore| {
+    let shares_tokens = |existing: &Restore| {
         !state.has(Feature::DeploymentShares) || existing.replica_set.deployment() == set.deployment()
     };
     if let Some((id, existing)) = state
         .restores
         .iter()
-        .find(|(_, existing)| existing.token == token && is_visible(existing))
+        .find(|(_, existing)| existing.token == token && shares_tokens(existing))
     {
         // A repeated request may have been planned again, with another point in time for its `latest`; the first answer
         // counts.
@@ -148,6 +153,7 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
     Ok(Response::Done)
 }
 
+/// Records the progress or the end of a restore. Once it has ended, only a repeated report of that end is accepted.
 pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &RestoreProgress) -> Answer {
     let restore = find(state, id)?;
     if restore.state != RestoreState::Running {
@@ -198,6 +204,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
 }
 
 /// Records the verdict of a restore. An owner reports it before the end of the restore, and a user's command after it.
+/// Only an owner has an `epoch`.
 pub(crate) fn record_read_back(
     state: &mut State,
     epoch: Option<Epoch>,
@@ -300,6 +307,7 @@ fn forget_old_cursors(state: &mut State) {
     }
 }
 
+/// Removes the records of ended restores while there are more than the limit.
 fn forget_oldest(state: &mut State) {
     let has_ended = |restore: &Restore| restore.state != RestoreState::Running;
     // Such a record goes last, since its alert ends with it.

@@ -1,4 +1,11 @@
 //! Deletions enter the trash, are taken back, and become final.
+//!
+//! A deleting command takes effect at once, and leaves an *entry* whose [`Item`] has what is needed to take it back. `restore`
+//! does that; it has nothing to do with restoring data. `finish` makes the deletion final: when a user *purges* the entry, or
+//! when its delay is over. The objects of a removed deployment are then *erased* from the store.
+//!
+//! An entry has no deadline, which a wrong clock could bring forward. The leader measures spans of time, and `count_down`
+//! subtracts them. Each span carries the number of its *round*, so that none counts twice.
 
 use headwater_model::{DeploymentName, Feature, ReplicaSetId, SnapshotId, WrappedKey, limits};
 
@@ -87,6 +94,7 @@ fn missing(id: u64) -> Response {
     Response::refused(RejectionKind::NotFound, message)
 }
 
+/// Takes a deletion back. Only a deployment may return under a `new_name`.
 fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms: i64) -> Result<(), Response> {
     let entry = state.trash.get(&id).cloned().ok_or_else(|| missing(id))?;
     if let Some(first) = parent_entry(state, &entry) {
@@ -260,6 +268,7 @@ fn count_down(state: &mut State, span: Span) -> Result<(), Response> {
     }
     deletions.round = deletions.round.wrapping_add(1);
 
+    // `lowering` is a lower delay in seconds, and the time that is left until it applies.
     match deletions.lowering.take() {
         Some((seconds, left_ms)) if left_ms > span.elapsed_ms => {
             deletions.lowering = Some((seconds, left_ms - span.elapsed_ms))
@@ -268,6 +277,7 @@ fn count_down(state: &mut State, span: Span) -> Result<(), Response> {
         None => {}
     }
 
+    // Entries after `last_id` are younger than the span, which must not count for them.
     let waiting = state
         .trash
         .range(..=span.last_id)
@@ -297,6 +307,7 @@ fn set_delay(state: &mut State, seconds: u64) {
     }
 }
 
+/// Replaces the wrapped data key of a deployment in the trash, after a rotation of the master key.
 fn rewrap(state: &mut State, id: u64, key: &WrappedKey) -> Answer {
     let entry = state.trash.get_mut(&id).ok_or_else(|| missing(id))?;
     if let Item::Deployment(pieces) = &mut entry.item
@@ -310,9 +321,11 @@ fn rewrap(state: &mut State, id: u64, key: &WrappedKey) -> Answer {
 /// Adds an entry of a catalog; see [`CatalogEntry::Trash`].
 pub(super) fn import(state: &mut State, id: u64, mut entry: TrashEntry) {
     match (state.trash.get_mut(&id).map(|known| &mut known.item), &mut entry.item) {
+        // A deleted snapshot arrives as one entry for each member.
         (Some(Item::Snapshot { members, .. }), Item::Snapshot { members: more, .. }) => members.append(more),
         (Some(_), _) => {}
         (None, item) => {
+            // A removed deployment was imported like a live one just before. Its records now move into the entry.
             if let Item::Deployment(pieces) = item {
                 *pieces = pieces_of(state, &entry.directory);
                 deployments::forget(state, &entry.directory);

@@ -6,6 +6,18 @@
 //!
 //! A restore names the image with which it begins in the control state. It is refused there, and planned again, if that
 //! image or its oplog has expired since it was planned.
+//!
+//! The oplog of an incarnation expires in two ways. Its *floor* rises as the point-in-time window moves on. If a hold keeps
+//! older oplog, the stretch between the hold and the window is removed instead, and leaves a *gap* `(after, until)`:
+//!
+//! ```text
+//!    expired   |  kept for a hold  |    gap    |  kept for the window  |
+//!            floor               after       until                    tip
+//! ```
+//!
+//! An image has two positions: it shows the data as of `at`, and `replay_from` is earlier if a transaction was undecided then.
+//! After a new initial sync, the oplog of the ended incarnation expires as a whole: [`is_over`] says that it may, and
+//! [`is_expired`] that it has.
 
 use std::collections::BTreeMap;
 
@@ -36,9 +48,7 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
 
 /// The images that must stay stored: those of snapshots, also in the trash, the recovery image, window images, and [`used`] ones.
 pub fn images<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> {
-    let of_snapshots = state
-        .stored_snapshots(set)
-        .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    let of_snapshots = snapshot_images(state, set);
     let of_head = state
         .replica_sets
         .get(set)
@@ -52,6 +62,24 @@ pub fn has_image(state: &State, set: &ReplicaSetId, incarnation: Incarnation, na
     images(state, set).any(|image| image.incarnation == incarnation && image.name == name)
 }
 
+/// The images of the complete snapshots of a replica set, also of those in the trash.
+fn snapshot_images<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> {
+    state
+        .stored_snapshots(set)
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref())
+}
+
+/// The last position that a restore can reach from an image: the start of the next gap, or `Optime::LAST` if none follows. If
+/// the oplog right after the image is gone, that is the image's own position.
+fn last_reachable(state: &State, set: &ReplicaSetId, image: &ImageRef) -> Optime {
+    let next_gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
+    let end = next_gap.map_or(Optime::LAST, |(after, _)| after);
+
+    let floor = oplog_floor(state, set, image.incarnation);
+    let is_before_floor = floor.is_some_and(|floor| image.replay_from < floor);
+    if is_before_floor { image.at } else { end.max(image.at) }
+}
+
 /// The complete snapshots of a replica set, as the policy needs them.
 fn completed_snapshots<'a>(
     state: &State,
@@ -59,19 +87,7 @@ fn completed_snapshots<'a>(
     level: Level,
     snapshots: impl Iterator<Item = (&'a SnapshotId, &'a Snapshot)>,
 ) -> Vec<CompletedSnapshot> {
-    // The last position that a restore can reach from an image: the start of the next gap in the oplog.
-    let leads_to = |image: &ImageRef| {
-        if !level.has(Feature::RetentionByReach) {
-            return None;
-        }
-
-        let gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
-        let end = gap.map_or(Optime::LAST, |(after, _)| after);
-        let floor = oplog_floor(state, set, image.incarnation);
-        let is_stored = floor.is_none_or(|floor| floor <= image.replay_from) && image.at <= end;
-        Some(if is_stored { end } else { image.at })
-    };
-
+    let plans_by_reach = level.has(Feature::RetentionByReach);
     let complete = snapshots.filter_map(|(id, snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
         .map(|(id, snapshot, image)| CompletedSnapshot {
@@ -83,7 +99,7 @@ fn completed_snapshots<'a>(
             keep: snapshot.keep,
             is_repair: snapshot.reason == REPAIR,
             is_incomplete: snapshot.missing() > 0,
-            leads_to: leads_to(image),
+            leads_to: plans_by_reach.then(|| last_reachable(state, set, image)),
             in_use: used(state, set).any(|used| (used.incarnation, &used.name) == (image.incarnation, &image.name)),
         })
         .collect()
@@ -116,7 +132,7 @@ fn inputs_of(state: &State, set: &ReplicaSetId, level: Level) -> Option<Retentio
         None
     };
 
-    let mut backup = RetentionInputs {
+    let mut inputs = RetentionInputs {
         incarnation: record.incarnation,
         ended: Vec::new(),
         head: recovery_image.map(|image| RecoveryImagePosition {
@@ -129,13 +145,11 @@ fn inputs_of(state: &State, set: &ReplicaSetId, level: Level) -> Option<Retentio
 
     if level.has(Feature::RetentionByReach) {
         let ended = (1..record.incarnation.0).map(Incarnation);
-        backup.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
-        let images = state
-            .stored_snapshots(set)
-            .filter_map(|(_, snapshot)| snapshot.image.as_ref());
-        backup.newest = backup.newest.or_else(|| images.map(|image| image.at).max());
+        inputs.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
+        let positions = snapshot_images(state, set).map(|image| image.at);
+        inputs.newest = inputs.newest.or_else(|| positions.max());
     }
-    Some(backup)
+    Some(inputs)
 }
 
 /// The retention plan of a replica set; `None` if the replica set is not known.
@@ -146,7 +160,7 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
 /// The plan by the rules of a feature level. The rules of a later level only keep more. A command is decided by the rules of the
 /// cluster's level, since older daemons must come to the same result.
 fn plan_at_level(state: &State, set: &ReplicaSetId, level: Level, now_ms: i64) -> Option<RetentionPlan> {
-    let backup = inputs_of(state, set, level)?;
+    let inputs = inputs_of(state, set, level)?;
     let deployment = state.deployments.get(set.deployment())?;
     let window_hours = deployment.schedule.retention.point_in_time_window_hours;
     let holds: Vec<RetainedPeriod> = holds::active(state, set.deployment())
@@ -158,7 +172,7 @@ fn plan_at_level(state: &State, set: &ReplicaSetId, level: Level, now_ms: i64) -
         level,
         state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
     );
-    let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
+    let mut plan = retention_policy::plan(&inputs, window_hours, &listed, &holds, now_ms);
 
     // Deletions in the trash can be taken back, so whatever a plan without them would keep stays too.
     if state.trashed_of(set.deployment()).next().is_some() {
@@ -168,7 +182,7 @@ fn plan_at_level(state: &State, set: &ReplicaSetId, level: Level, now_ms: i64) -
             .collect();
         let window_hours = state.longest_window(set.deployment());
         let all = snapshots_before_deletions(state, set, level);
-        plan.keep_for_trash(&retention_policy::plan(&backup, window_hours, &all, &holds, now_ms));
+        plan.keep_for_trash(&retention_policy::plan(&inputs, window_hours, &all, &holds, now_ms));
     }
 
     // A snapshot also stays while a second copy waits for it.
@@ -177,7 +191,7 @@ fn plan_at_level(state: &State, set: &ReplicaSetId, level: Level, now_ms: i64) -
         .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
     plan.kept.extend(awaited.map(|id| (id, [KeepReason::Copy].into())));
 
-    keep_oplog_in_use(&mut plan, state, set, backup.incarnation, now_ms);
+    keep_oplog_in_use(&mut plan, state, set, inputs.incarnation, now_ms);
     Some(plan)
 }
 
@@ -209,30 +223,28 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     let Some(record) = state.replica_sets.get(set) else {
         return false;
     };
-    let Some(backup) = inputs_of(state, set, state.level) else {
+    let Some(inputs) = inputs_of(state, set, state.level) else {
         return false;
     };
 
     let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
-    let retention_now_ms = backup.retention_now_ms(now_ms);
+    let retention_now_ms = inputs.retention_now_ms(now_ms);
     let of_present = |snapshot: &Snapshot| {
         let image = snapshot.image.as_ref();
         image.is_some_and(|image| image.incarnation == record.incarnation)
     };
     let has_snapshot = state.snapshots_of(set).any(|(_, snapshot)| of_present(snapshot));
 
-    // A hold on a point in time of this incarnation needs its oplog.
-    let is_held = state.binding_holds(set.deployment()).any(|hold| {
-        let kept = hold.retained_period();
-        let mut images = state
-            .stored_snapshots(set)
-            .filter_map(|(_, snapshot)| snapshot.image.as_ref());
-        let reaches_held_period = i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms;
-        reaches_held_period && images.any(|image| image.incarnation == incarnation && image.at.ts <= hold.at)
-    });
+    // A hold needs this oplog if a snapshot of the incarnation precedes the hold, and the oplog reaches the held period.
+    let tip_ms = i64::from(tip.ts.seconds()) * 1000;
+    let own_images = snapshot_images(state, set).filter(|image| image.incarnation == incarnation);
+    let first_snapshot = own_images.map(|image| image.at.ts).min();
+    let is_held = state
+        .binding_holds(set.deployment())
+        .any(|hold| tip_ms >= hold.retained_period().from_ms && first_snapshot.is_some_and(|first| first <= hold.at));
 
     let is_superseded = incarnation < record.incarnation && record.phase == Phase::Complete && has_snapshot;
-    let is_before_window = i64::from(tip.ts.seconds()) * 1000 < retention_now_ms.saturating_sub(window_ms);
+    let is_before_window = tip_ms < retention_now_ms.saturating_sub(window_ms);
     let is_copied = copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip);
     let is_in_use = used(state, set).any(|image| image.incarnation == incarnation);
     is_superseded && is_before_window && is_copied && !is_held && !is_in_use
@@ -265,8 +277,8 @@ pub fn is_long_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnati
     is_expired(state, set, incarnation) && is_expired(state, set, Incarnation(incarnation.0 + 1))
 }
 
-/// Refuses a restore that would begin with an image that has expired, or would need oplog that has.
-pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
+/// Rejects a restore to `target` that would begin with an expired image, replay across a repair, or need expired oplog.
+pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, target: Ts) -> Result<(), Response> {
     let is_same = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
     let snapshots = state.snapshots_of(set);
     let is_kept = snapshots
@@ -285,7 +297,7 @@ pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: 
     }
 
     let mut repairs = state.repairs_of(set).iter();
-    if repairs.any(|repair| repair.incarnation == image.incarnation && image.at < repair.at && repair.at.ts <= until) {
+    if repairs.any(|repair| repair.incarnation == image.incarnation && image.at < repair.at && repair.at.ts <= target) {
         let message = format!("{set} was repaired meanwhile; plan the restore again");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
@@ -293,8 +305,8 @@ pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: 
     let floor = oplog_floor(state, set, image.incarnation);
     let is_before_floor = floor.is_some_and(|floor| image.at < floor);
     let mut gaps = oplog_gaps(state, set, image.incarnation);
-    let crosses_gap = gaps.any(|(after, end)| image.at < end && after.ts < until);
-    let needs_oplog = until > image.at.ts;
+    let crosses_gap = gaps.any(|(after, until)| image.at < until && after.ts < target);
+    let needs_oplog = target > image.at.ts;
     if needs_oplog && (is_before_floor || crosses_gap) {
         let message = format!(
             "the oplog of {set} after {} was removed; choose another point in time",

@@ -82,6 +82,7 @@ impl RetentionPlan {
         Some(begins.zip(ends.into_iter().chain([Optime::LAST])).collect())
     }
 
+    /// Keeps these stretches, which may overlap, and gives up the oplog before and between them. Without any, all oplog stays.
     fn set_oplog_needed(&mut self, mut needed: Vec<(Optime, Optime)>) {
         needed.sort_unstable();
         self.oplog_needed_from = needed.first().map(|(from, _)| *from);
@@ -109,7 +110,7 @@ pub struct RetentionInputs {
     pub head: Option<RecoveryImagePosition>,
     /// The position of the newest data: that of the head, or else of the newest snapshot.
     pub newest: Option<Optime>,
-    /// Whether it follows its source, and was not stopped.
+    /// Whether the backup is kept current: its deployment is not stopped, and it is no removed shard.
     pub follows: bool,
 }
 
@@ -140,17 +141,17 @@ fn base_of<'a>(
 
 /// Decides what stays. While there is no head, all oplog stays.
 pub fn plan(
-    backup: &RetentionInputs,
+    inputs: &RetentionInputs,
     window_hours: u32,
     snapshots: &[CompletedSnapshot],
     holds: &[RetainedPeriod],
     now_ms: i64,
 ) -> RetentionPlan {
-    let window_start_ms = backup
+    let window_start_ms = inputs
         .newest_ms(now_ms)
         .saturating_sub(i64::from(window_hours) * HOUR_MS);
-    let today_ms = backup.retention_now_ms(now_ms);
-    let bases = window_bases(backup, snapshots, window_start_ms);
+    let retention_now_ms = inputs.retention_now_ms(now_ms);
+    let bases = window_bases(inputs, snapshots, window_start_ms);
 
     let is_held = |snapshot: &CompletedSnapshot| holds.iter().any(|hold| seconds(snapshot.at) * 1000 <= hold.to_ms);
     let by_age = |a: &&CompletedSnapshot, b: &&CompletedSnapshot| {
@@ -165,15 +166,19 @@ pub fn plan(
     let mut plan = RetentionPlan::default();
     for snapshot in snapshots {
         let is_same = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
-        let is_after = |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
+        let precedes_snapshot =
+            |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
             (KeepReason::Keep, snapshot.keep),
             (
                 KeepReason::NotExpired,
-                snapshot.expires_ms.is_none_or(|until| until > today_ms),
+                snapshot.expires_ms.is_none_or(|until| until > retention_now_ms),
             ),
             (KeepReason::Window, bases.iter().any(|base| is_same(Some(base)))),
-            (KeepReason::Repair, snapshot.is_repair && bases.iter().any(is_after)),
+            (
+                KeepReason::Repair,
+                snapshot.is_repair && bases.iter().any(precedes_snapshot),
+            ),
             (KeepReason::LastGood, is_same(last_good)),
             (KeepReason::Newest, snapshot.is_incomplete && is_same(newest)),
             (KeepReason::InUse, snapshot.in_use),
@@ -192,13 +197,13 @@ pub fn plan(
         }
     }
 
-    let base = base_of(of_incarnation(snapshots, backup.incarnation), window_start_ms);
+    let base = base_of(of_incarnation(snapshots, inputs.incarnation), window_start_ms);
     if let Some(base) = base
-        && let Some(head) = backup.head
+        && let Some(head) = inputs.head
     {
         let held = holds
             .iter()
-            .filter_map(|hold| held_oplog(snapshots, backup.incarnation, hold));
+            .filter_map(|hold| held_oplog(snapshots, inputs.incarnation, hold));
         let window = (base.replay_from.min(head.replay_from), Optime::LAST);
         plan.set_oplog_needed(held.chain([window]).collect());
     }
@@ -216,12 +221,12 @@ fn of_incarnation(
 
 /// The snapshots with which restores within the point-in-time window begin: at least one for each incarnation.
 fn window_bases<'a>(
-    backup: &RetentionInputs,
+    inputs: &RetentionInputs,
     snapshots: &'a [CompletedSnapshot],
     window_start_ms: i64,
 ) -> Vec<&'a CompletedSnapshot> {
     let mut bases = Vec::new();
-    for incarnation in backup.ended.iter().chain([&backup.incarnation]) {
+    for incarnation in inputs.ended.iter().chain([&inputs.incarnation]) {
         bases.extend(base_of(of_incarnation(snapshots, *incarnation), window_start_ms));
     }
 
@@ -251,7 +256,7 @@ fn held_oplog(
     Some((base.replay_from, Optime::new(Ts::new(last_second, u32::MAX), i64::MAX)))
 }
 
-/// The gaps between stretches that are sorted by their begin.
+/// The gaps between stretches that are sorted by their first position.
 fn gaps_between(stretches: &[(Optime, Optime)]) -> Vec<(Optime, Optime)> {
     let mut gaps = Vec::new();
     let mut end: Option<Optime> = None;

@@ -82,6 +82,7 @@ fn period(tier: Tier, ms: i64) -> Date {
     }
 }
 
+/// When a tier ends for a snapshot that completed at `completed_ms`. A tier that the policy turns off ends at that very time.
 fn end_ms(retention: &Retention, tier: Tier, completed_ms: i64) -> i64 {
     let days_of_months = |months: u32| {
         let today = date(completed_ms);
@@ -125,6 +126,7 @@ pub fn assign(retention: &Retention, new: &Candidate, others: &[Candidate]) -> R
         // If a nightly job makes a collection that must be copied, the scheduled snapshot may lack it every day. So the snapshot
         // with which that copy ends may take the tier over.
         let may_have_it = new.is_scheduled || (new.is_repair && rivals.clone().any(|other| replaces(new, other)));
+        // Without rivals it is the first of its period. Otherwise it must lack fewer collections than each of them.
         may_have_it && rivals.all(|other| other.missing > new.missing)
     };
 
@@ -172,6 +174,7 @@ pub(crate) fn plan(
     let deployment = state.deployments.get(set.deployment());
     let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
 
+    // A checkpoint competes with the other checkpoints, and a single snapshot with those of its replica set.
     let mut groups: BTreeMap<&SnapshotId, Vec<&Snapshot>> = BTreeMap::new();
     for ((other_set, id), other) in state.snapshots_of_deployment(set.deployment()) {
         let is_comparable = if own.is_checkpoint {

@@ -4,8 +4,12 @@
 //! valid keys, leases, alerts, restores, checks and the audit log, which belong to the lost daemons; the secrets of
 //! connection strings; and the owners of replica sets.
 //!
+//! A *piece* is one [`CatalogEntry`], small enough for one command. An *entry* is a [`TrashEntry`] here, and its *item* is what
+//! was deleted. [`Catalog::of`] cuts a state into pieces, and [`Directories::arrange`] prepares them for a new cluster.
+//!
 //! A catalog names each deployment by its directory, as the objects of the store do: several deployments in the trash may have
-//! had one name.
+//! had one name. So the field `name` of a deployment's pieces holds its directory, and both have the type [`DeploymentName`].
+//! If the two differ, a [`CatalogEntry::Named`] piece gives the name that users know.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +50,7 @@ pub enum Change {
     None,
     /// Only recovery images have changed: a recovery finds the newest image by itself.
     RecoveryImages,
-    /// More has changed.
+    /// Something else has changed, which a recovery learns only from a new catalog.
     Much,
 }
 
@@ -80,16 +84,16 @@ impl Catalog {
         }
     }
 
-    /// How this one differs from an `older` one.
+    /// How this one differs from an `older` one. A change of `last_epoch` or `last_restore` alone does not count.
     pub fn since(&self, older: &Catalog) -> Change {
         if (&self.cluster, self.recoveries, &self.pieces) == (&older.cluster, older.recoveries, &older.pieces) {
             return Change::None;
         }
 
-        let same = |(new, old): (&CatalogEntry, &CatalogEntry)| {
+        let same_but_for_image = |(new, old): (&CatalogEntry, &CatalogEntry)| {
             new == old || without_recovery_image(new).is_some_and(|new| Some(new) == without_recovery_image(old))
         };
-        if self.pieces.len() == older.pieces.len() && self.pieces.iter().zip(&older.pieces).all(same) {
+        if self.pieces.len() == older.pieces.len() && self.pieces.iter().zip(&older.pieces).all(same_but_for_image) {
             Change::RecoveryImages
         } else {
             Change::Much
@@ -132,6 +136,17 @@ fn live_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
         incarnation: *incarnation,
     });
 
+    deployments
+        .chain(sets)
+        .chain(snapshots)
+        .chain(retired)
+        .chain(oplog_pieces(state))
+        .chain(hold_pieces(state))
+        .chain(upkeep_pieces(state))
+}
+
+/// The pieces that say which oplog has expired.
+fn oplog_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
     let starts = state
         .oplog_starts
         .iter()
@@ -148,8 +163,12 @@ fn live_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
             until: *until,
         })
     });
+    starts.chain(gaps)
+}
 
-    let holds = state.holds.iter().flat_map(|(name, holds)| {
+/// The holds of each deployment, and the patterns of its purges.
+fn hold_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
+    state.holds.iter().flat_map(|(name, holds)| {
         let all = holds.all.iter().map(|(number, hold)| CatalogEntry::Hold {
             name: name.clone(),
             number: *number,
@@ -164,8 +183,11 @@ fn live_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
             })
         };
         all.chain(purges)
-    });
+    })
+}
 
+/// What grooms and checks have recorded: condemned packs, damage and repairs.
+fn upkeep_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
     let condemned = state
         .grooms
         .iter()
@@ -187,16 +209,7 @@ fn live_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
         })
     });
 
-    deployments
-        .chain(sets)
-        .chain(snapshots)
-        .chain(retired)
-        .chain(starts)
-        .chain(gaps)
-        .chain(holds)
-        .chain(condemned)
-        .chain(damage)
-        .chain(repairs)
+    condemned.chain(damage).chain(repairs)
 }
 
 /// The same piece, with the directory of its deployment in place of the name.
@@ -210,7 +223,7 @@ fn rename_to_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
     }
 }
 
-/// What the trash keeps of a deployment.
+/// The pieces that the trash keeps when a deployment is removed. Snapshots that were only requested are left out.
 pub fn pieces_of(state: &State, name: &DeploymentName) -> Vec<CatalogEntry> {
     let own = live_pieces(state).filter(|piece| match piece {
         CatalogEntry::Retired { .. } => false,
@@ -224,6 +237,8 @@ pub fn pieces_of(state: &State, name: &DeploymentName) -> Vec<CatalogEntry> {
 fn trash_pieces(state: &State) -> Vec<CatalogEntry> {
     let mut pieces = Vec::new();
     for (id, entry) in &state.trash {
+        // A whole entry may not fit into a command. So a removed deployment becomes its own pieces and an empty entry, and a
+        // deleted snapshot becomes one entry for each member.
         pieces.extend_from_slice(entry.item.pieces());
         let items = match &entry.item {
             Item::Deployment(_) => vec![Item::Deployment(Vec::new())],
@@ -301,14 +316,17 @@ impl Directories {
             }
         }
 
-        // A leader that lacks the master key of a removed deployment keeps that deployment's old part of the catalog, which
-        // does not show the removal. A new deployment of the same name then goes by its directory, so that they are not merged.
+        // Two deployments must not get one name, or they would be merged. That could happen if a leader lacks the master key of
+        // a removed deployment `shop`: it keeps that old part of the catalog, which does not show the removal. A new `shop` in
+        // another directory then loses its name, and goes by its directory.
         for piece in pieces {
-            if let CatalogEntry::Deployment { name, .. } = piece
-                && !directories.trashed.contains_key(name)
-                && !directories.names.contains_key(name)
-            {
-                directories.names.retain(|_, wanted| wanted != name);
+            let CatalogEntry::Deployment { name: directory, .. } = piece else {
+                continue;
+            };
+            let goes_by_directory =
+                !directories.trashed.contains_key(directory) && !directories.names.contains_key(directory);
+            if goes_by_directory {
+                directories.names.retain(|_, name| name != directory);
             }
         }
         directories
@@ -361,6 +379,7 @@ fn condemned_pieces<'a>(set: &'a ReplicaSetId, grooming: &'a Grooming) -> impl I
     })
 }
 
+/// The piece of a replica set, with its recovery image cleared; `None` for any other piece.
 fn without_recovery_image(piece: &CatalogEntry) -> Option<(&ReplicaSetId, ReplicaSet)> {
     match piece {
         CatalogEntry::ReplicaSet { set, record } => {

@@ -30,6 +30,9 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(15);
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const CALL_PATIENCE: Duration = Duration::from_secs(60);
 
+/// An argument of openraft's `change_membership`: a node that loses its vote leaves the cluster altogether.
+const KEEP_AS_LEARNERS: bool = false;
+
 type ChangeResult = Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
 
 /// Changes the membership and the leader, and calls other members.
@@ -82,13 +85,14 @@ impl Members {
     pub(crate) async fn finish_membership_change(&self) {
         if self.is_changing() {
             tracing::trace!(target: "mark", "raft: an open change of the members was finished");
-            let settled = self.change(self.raft.change_membership(self.voters(), false));
+            let settled = self.change(self.raft.change_membership(self.voters(), KEEP_AS_LEARNERS));
             if let Err(error) = settled.await {
                 tracing::info!(%error, "a change of the members is not complete yet");
             }
         }
     }
 
+    /// Adds `node` as a learner, which only receives the log. Then one change gives it a vote, and removes the `former` nodes.
     pub(crate) async fn add_voter(
         &self,
         node: NodeId,
@@ -99,11 +103,14 @@ impl Members {
         let is_needed = !voters.contains(&node.0) || former.iter().any(|id| voters.contains(&id.0));
         if is_needed || self.is_changing() {
             let member = BasicNode::new(address);
-            self.change(self.raft.add_learner(node.0, member, true)).await?;
+            let waits_for_catch_up = true;
+            self.change(self.raft.add_learner(node.0, member, waits_for_catch_up))
+                .await?;
             voters = self.voters();
             voters.insert(node.0);
             voters.retain(|id| !former.contains(&NodeId(*id)));
-            self.change(self.raft.change_membership(voters.clone(), false)).await?;
+            self.change(self.raft.change_membership(voters.clone(), KEEP_AS_LEARNERS))
+                .await?;
         }
         Ok(voters.into_iter().map(NodeId).collect())
     }
@@ -115,7 +122,7 @@ impl Members {
             return Err(ControlError::Membership("the last node cannot leave".to_owned()));
         }
         if is_needed || self.is_changing() {
-            return self.change(self.raft.change_membership(voters, false)).await;
+            return self.change(self.raft.change_membership(voters, KEEP_AS_LEARNERS)).await;
         }
 
         // A learner is a member that has no vote yet.
@@ -129,11 +136,14 @@ impl Members {
             .is_some();
         if is_learner {
             let learner = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
-            return self.change(self.raft.change_membership(learner, false)).await;
+            return self
+                .change(self.raft.change_membership(learner, KEEP_AS_LEARNERS))
+                .await;
         }
         Ok(())
     }
 
+    /// Awaits a change of the membership, with a time limit.
     async fn change(&self, change: impl Future<Output = ChangeResult>) -> Result<(), ControlError> {
         let slow =
             || "no majority of the nodes agreed in time; check `headwater cluster status`, and try again".to_owned();

@@ -59,6 +59,7 @@ impl Node {
         let mut machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
         let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
 
+        // A restarted leader must win an election again, since its disk may have been set back. The only voter need not.
         let membership = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let membership = membership.map_err(|error| failed(&error))?;
         let voters: Vec<u64> = membership.effective().voter_ids().collect();
@@ -223,6 +224,7 @@ impl Proposer {
         .detach();
     }
 
+    /// Submits commands until it is told to shut down, the last handle is dropped, or Raft ends by itself.
     async fn run(mut self) {
         let mut metrics = self.raft.metrics();
         let shutdown_reply = loop {
@@ -230,6 +232,7 @@ impl Proposer {
                 Some(mail) => Some(mail),
                 None => tokio::select! {
                     biased;
+                    // The metrics are watched only to notice that Raft has ended.
                     changed = metrics.changed() => {
                         let state = metrics.borrow_and_update().running_state.clone();
                         match (changed, state) {
@@ -271,10 +274,11 @@ impl Proposer {
         }
     }
 
-    /// Writes one entry with this command and all waiting ones that fit.
+    /// Writes one entry with this command and all waiting ones that fit. All commands of an entry have the same `format`.
     async fn submit(&mut self, command: Command, bytes: usize, format: u8, answer: ReplySender) {
-        if let Some(rejection) = self.reject_stale_raise(&command).await.transpose() {
-            return drop(answer.send(rejection));
+        if let Some(rejection_or_error) = self.reject_stale_raise(&command).await.transpose() {
+            let _ = answer.send(rejection_or_error);
+            return;
         }
 
         let mut commands = vec![command];
@@ -332,6 +336,7 @@ impl Proposer {
         Ok(response.is_refused().then(|| (response, last.unwrap_or_default())))
     }
 
+    /// Writes one entry, and returns the responses and its index. After `Unknown`, the entry may or may not take effect.
     async fn write(&self, commands: Vec<Command>) -> Result<(Vec<Response>, u64), ControlError> {
         let write = self.raft.client_write(commands);
         match tokio::time::timeout(self.settings.submit_timeout, write).await {

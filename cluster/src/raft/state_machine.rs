@@ -2,6 +2,8 @@
 //!
 //! After a restart openraft applies the committed entries after the image again; `apply` is pure, so that the result is
 //! the same state.
+//!
+//! What openraft calls a snapshot is that image. It has nothing to do with the snapshots of backups.
 
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use crate::codec;
 use crate::records::response::Response;
 use crate::state::State;
 
+/// The result of applying the log up to the entry `last`.
 #[derive(Clone, Default)]
 struct Applied {
     last: Option<LogId>,
@@ -91,6 +94,7 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Replaces the state by an image from the leader, once that is durable.
     async fn install(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
         let installed = applied_from(meta, data)?;
         self.write_image(meta, data).await?;

@@ -1,4 +1,8 @@
 //! Finds everything that is wrong now.
+//!
+//! [`evaluate`] is pure: it reads the control state and what the nodes have reported ([`AlertInputs`]), and returns [`Problem`]s.
+//! `plan.rs` compares those with the open alerts. Most functions below it check one condition, and return `None` if all is well.
+//! A problem has a `key` where its subject does not identify it, such as one of several directories of a node.
 
 use std::collections::BTreeMap;
 
@@ -344,6 +348,7 @@ const CLOCKS_DIFFER_S: u64 = 30;
 
 /// Compares the clocks of the agent and the source with the daemon's. If those two agree, the daemon's clock is blamed.
 fn clocks_differ(set: &ReplicaSetId, health: &ReplicaSetHealth) -> Option<Problem> {
+    // Both are seconds ahead of the daemon's clock.
     let (agent, source) = health.clocks?;
     let differs = |seconds: i64| seconds.unsigned_abs() >= CLOCKS_DIFFER_S;
     let source = source.filter(|source| differs(*source));
