@@ -92,6 +92,7 @@ pub struct ReplicaSetContext {
     pub(crate) without_images: parking_lot::Mutex<BTreeSet<Incarnation>>,
     /// The epoch under which this node owns the replica set; `None` if it only reads.
     epoch: Option<Epoch>,
+    /// The stores of the newest incarnation that was opened.
     stores: Mutex<Option<Stores>>,
     /// See [`ReplicaSetContext::cursors`].
     own_cursors: MemoryObjects,
@@ -127,6 +128,7 @@ impl ReplicaSetContext {
                 Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
             repository.blocks().cache_within(&ctx.block_caches);
 
+            // Blocks that are known to be lost must not count as stored, or they would never be written again.
             let integrity = state.integrity_of(&id);
             for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
                 if damage.kind.is_of_blocks() {
@@ -259,6 +261,7 @@ impl ReplicaSetContext {
             }
 
             let oplog = self.open_oplog(incarnation).await?;
+            // If the end of the oplog is damaged, the owner tries to heal it from a second copy.
             if let Some((_, tip)) = oplog.range()
                 && self.epoch.is_some()
                 && oplog.broken_end().is_some()

@@ -1,4 +1,7 @@
 //! Waits until the stored oplog has every write that the source has confirmed, or finds out why it cannot.
+//!
+//! A *probe* asks the agent for the newest position that a majority of the source has confirmed. It is repeated until that is at
+//! least `at_least`. The position then stays fixed, so a busy source does not prolong the wait.
 
 use std::time::Duration;
 
@@ -65,6 +68,7 @@ impl ReplicaSetContext {
                 }
             }
 
+            // Nothing after an entry that has stopped the head can be restored, even if it is stored.
             let stored = match record.head_stop() {
                 Some(stop) => Some(stop.after.ts),
                 None => self.tip(record.incarnation).await?.map(|tip| tip.ts),

@@ -42,7 +42,7 @@ impl Fetches {
     }
 
     /// The first open requests, for the agent. Sending one twice is harmless.
-    pub fn open(&self) -> Vec<FetchRequest> {
+    pub fn next_requests(&self) -> Vec<FetchRequest> {
         self.wanted.values().take(AT_ONCE).cloned().collect()
     }
 
@@ -112,7 +112,7 @@ mod tests {
         assert!(matches!(fetches.take_arrived(), (pieces, false) if pieces.len() == 2));
         assert!(fetches.answer(piece(2, 5, false)));
         assert!(matches!(fetches.take_arrived(), (pieces, true) if pieces.len() == 1));
-        assert!(fetches.open().is_empty());
+        assert!(fetches.next_requests().is_empty());
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! The health of a backup: one state for `headwater status`, the web page, metrics and alerts. Pure; `api/survey.rs`
 //! gathers the facts.
+//!
+//! A *condition* is a [`Problem`]: one reason why the backup is not protected, with the state that it causes.
+//! [`HealthInputs::problems`] finds them, and [`of`] takes the worst state.
 
 use std::time::Duration;
 
@@ -54,11 +57,13 @@ pub struct HealthInputs<'a> {
 }
 
 impl HealthInputs<'_> {
+    /// The time of an instant by the wall clock.
     fn wall_clock_ms(&self, since: Instant) -> i64 {
-        self.ago_ms(self.silence(since))
+        self.time_before_ms(self.silence(since))
     }
 
-    fn ago_ms(&self, span: Duration) -> i64 {
+    /// The time by the wall clock that lies this far in the past.
+    fn time_before_ms(&self, span: Duration) -> i64 {
         self.now_ms - i64::try_from(span.as_millis()).unwrap_or(0)
     }
 
@@ -94,7 +99,7 @@ impl HealthInputs<'_> {
             && is_store_healthy
             && *span >= HINDERED_FOR
         {
-            found.push(Problem::hindered(self.ago_ms(*span), text.clone()));
+            found.push(Problem::hindered(self.time_before_ms(*span), text.clone()));
         }
 
         if self.report.received.is_none() && self.silence(self.owned) < FOUND_WITHIN {
@@ -118,7 +123,7 @@ impl HealthInputs<'_> {
                 (false, _) => "the store does not accept them".to_owned(),
             };
             let reason = format!("the source's changes are stored up to {} only: {fix}", tip.dated());
-            let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
+            let since_ms = Some(self.time_before_ms(Duration::from_secs(lag)));
             found.push(Problem::new(BackupState::Behind, since_ms, reason));
         }
         found
@@ -144,6 +149,8 @@ impl HealthInputs<'_> {
             ));
         }
 
+        // The source answers, but its majority may lag behind its primary. An open alert need not wait for that gap to last
+        // again.
         let since_ms = i64::from(report.unconfirmed_since()?) * 1000;
         let is_known = self.open.iter().any(|open| open.state == BackupState::NoMajority);
         if !is_known && !report.has_lasting_gap() {

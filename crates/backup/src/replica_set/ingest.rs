@@ -1,4 +1,19 @@
 //! Requests of the agent for a replica set: data are checked, made durable, and only then acknowledged.
+//!
+//! An agent's *stream* consists of these requests:
+//!
+//! ```text
+//! open_stream   first, and whenever the agent must start over: says what is stored already
+//! sync_begin    lists the collections, and fixes where the oplog begins     Starting -> Transferring
+//! sync_slice    scanned documents
+//! sync_end      the scan is complete                                        Transferring -> Building
+//! oplog_slice   oplog entries, during the scan and ever after
+//! poll          the agent's regular report, which is answered with orders
+//! documents     the answer to an order to fetch documents
+//! ```
+//!
+//! Any request may arrive twice. The store is written before the phase changes, so after a crash it may be one step ahead of the
+//! control state.
 
 use std::time::Duration;
 
@@ -51,10 +66,12 @@ impl ReplicaSetContext {
         }
 
         self.live_status.set_shard(request.shard);
+
         let stores = self.stores(record.incarnation).await?;
         let begun = stores.sync.begun().await?;
         let includes =
             |filter: &NamespaceFilter, meta: &CollectionMeta| filter.includes(&Namespace::new(&meta.db, &meta.name));
+        // The collections that the initial sync scans, by the filter with which it began; `None` if it has not begun.
         let begun = begun.map(|(header, mut collections)| {
             collections.retain(|meta| includes(&header.filter, meta));
             collections
@@ -285,6 +302,7 @@ impl ReplicaSetContext {
             });
         }
 
+        // `exchange` takes the agent's answers to earlier orders, and returns the next ones.
         let look = if reopen { None } else { self.probes.exchange(&request) };
         let sessions = self.searches.exchange(&request);
         let clocks = self.clock_offsets(&request);

@@ -1,7 +1,10 @@
 //! The Groom actor: removes what nothing refers to any more. Unreferenced image manifests and sync slices go in every round
 //! ([`leftovers`]). Packs of blocks go when it is worth the work ([`when`]), after their live blocks were counted ([`packs`]).
 //!
-//! It can be interrupted anywhere: unfinished work is in the control state, or is found again.
+//! A pack goes in three steps: its live blocks are copied to other packs, the control state *condemns* it, and it is deleted.
+//! `asked` is a user's request for a groom, which skips the pauses and the thresholds. Begin at `step`, at the end of this file.
+//!
+//! The actor can be interrupted anywhere: unfinished work is in the control state, or is found again.
 
 mod leftovers;
 mod marks;
@@ -128,6 +131,7 @@ impl GroomActor {
         Ok(reason)
     }
 
+    /// Whether to groom the packs now, with a reason for users either way.
     fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Decision {
         if record.phase != Phase::Complete {
             let why = format!(
@@ -152,7 +156,8 @@ impl GroomActor {
         )
     }
 
-    async fn run(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), WorkError> {
+    /// Grooms the packs, and records the report. A failure goes into that report, unless another daemon owns the set by now.
+    async fn groom_packs(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), WorkError> {
         tracing::info!(why, "groom begins");
         let mut report = GroomReport {
             asked_ms: asked.map(|asked| asked.at_ms),
@@ -226,12 +231,12 @@ impl Work for GroomActor {
         }
 
         self.remove_condemned(&state, &record).await?;
-        let given_up = self.give_up_window_images(&record, asked).await?;
+        let reason_for_drop = self.give_up_window_images(&record, asked).await?;
         self.remove_leftovers(asked.is_some()).await?;
         self.next_round = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
 
-        let decision = match given_up {
-            // The last count took the blocks of the dropped window images for living ones.
+        let decision = match reason_for_drop {
+            // Dropping the window images has freed blocks that the last groom counted as live, so `decide` would not know.
             Some(why) if asked.is_none() && record.phase == Phase::Complete => Decision::Run { why: why.to_owned() },
             _ => self.decide(&state, &record, asked),
         };
@@ -239,7 +244,7 @@ impl Work for GroomActor {
             Decision::Wait { why } => self.set.live_status.set_groom_decision(why),
             Decision::Run { why } => {
                 self.set.live_status.set_groom_decision(format!("running now: {why}"));
-                self.run(why, asked, &record).await?;
+                self.groom_packs(why, asked, &record).await?;
                 let (state, record) = self.set.record()?;
                 if let Decision::Wait { why } = self.decide(&state, &record, None) {
                     self.set.live_status.set_groom_decision(why);

@@ -1,4 +1,8 @@
 //! Keeps a head in the store: flushes and compacts it while the oplog is applied, and writes its images.
+//!
+//! A *flush* writes the memtable as a new layer, and a *compaction* merges layers. Both have three steps: the head hands out a
+//! job, a background task runs it without the head, and the head takes the result (`finish_flush`, `finish_compaction`). Results
+//! take effect only within the methods of [`HeadStore`]. One flush and several compactions may run at a time.
 
 use std::sync::Arc;
 
@@ -29,15 +33,18 @@ const CAPPED_SLACK_PERCENT: u64 = 50;
 pub struct HeadStore {
     set: Arc<ReplicaSetContext>,
     pub(super) incarnation: Incarnation,
+    /// Keeps other tasks from taking over a head of this replica set.
     _head_lock: OwnedMutexGuard<()>,
     /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes`
     /// within its budget.
     pub head: Head,
+    /// This head's part of the memory that all memtables of the daemon share.
     memtable_share: PoolShare,
     flush: Option<Running<FlushResult>>,
     /// The running compactions, oldest first.
     compactions: Vec<Compaction>,
     compactions_begun: u64,
+    /// See [`HeadStore::take_missing`].
     missing: Vec<MissingDocument>,
     /// The store's count of written bytes at the last snapshot, or when this head was opened.
     written_at_last_snapshot: u64,
@@ -53,7 +60,9 @@ type Running<T> = Task<Result<T, HeadError>>;
 struct Compaction {
     /// How many had begun before it.
     number: u64,
+    /// What it merges, so that later compactions are planned around it.
     jobs: Vec<CompactionJob>,
+    /// `None` once its result was taken.
     task: Option<Running<Vec<CompactionResult>>>,
 }
 
@@ -64,6 +73,7 @@ fn take_if_ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError
     Some(flatten_errors(result))
 }
 
+/// Waits for the result of background work; `None` if none runs.
 async fn wait_for<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
     let result = task.as_mut()?.await;
     *task = None;
@@ -239,6 +249,7 @@ impl HeadStore {
         Ok(())
     }
 
+    /// Flushes the memtable, and waits until no background work is left.
     async fn flush(&mut self) -> Result<(), WorkError> {
         self.wait_for_background_work().await?;
         self.flush = self.head.begin_flush().map(|job| self.start_flush(job));
@@ -294,12 +305,12 @@ impl HeadStore {
         tracing::debug!(name, "image ended");
 
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
-        let mut described = reference(name, &image);
+        let mut image_ref = reference(name, &image);
         if state.has(Feature::SnapshotCoverage) {
-            described.coverage = coverage(&self.head, &self.set.live_status.last_report());
+            image_ref.coverage = coverage(&self.head, &self.set.live_status.last_report());
         }
         Ok(WrittenImage {
-            image: described,
+            image: image_ref,
             // Compactions rewrite a busy collection many times, but the image keeps only the last result.
             stored_bytes: written.min(image.totals.bytes),
             groom_guard,

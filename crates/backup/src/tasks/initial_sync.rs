@@ -13,6 +13,10 @@
 //!
 //! A document is missing if the oplog changes it but the scan never saw it. It is doubtful if changes were replayed on a
 //! version that may have had them already, which can reorder its fields.
+//!
+//! A recovery image is published only after `Building` and at the very end. The work of the last three phases is in memory, so
+//! after a restart the recorded phase is ahead of the head. Each of their functions therefore checks `fetch_state` first, and
+//! falls back to the one before it: `validate` to `fetch_missing`, and that to `apply_oplog`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,8 +44,11 @@ pub struct SyncActor {
     began: Instant,
     incarnation: Incarnation,
     stores: Stores,
+    /// The sorted runs so far, until the head is built.
     merge: Option<InitialSyncMerge>,
-    head: Option<HeadStore>,
+    /// `None` until the head is built.
+    head_store: Option<HeadStore>,
+    /// `None` until this actor has applied the oplog up to the stop optime, and has requested documents.
     fetch_state: Option<FetchState>,
     fetches: Fetches,
     /// How often doubtful documents were requested.
@@ -68,7 +75,7 @@ impl SyncActor {
     pub async fn open(set: Arc<ReplicaSetContext>) -> Result<Self, WorkError> {
         let (_, record) = set.record()?;
         let stores = set.stores(record.incarnation).await?;
-        let head = match (&record.recovery_image, record.phase) {
+        let head_store = match (&record.recovery_image, record.phase) {
             (Some(image), phase) if phase > Phase::Building && image.incarnation == record.incarnation => {
                 Some(HeadStore::open(set.clone(), image).await?)
             }
@@ -85,7 +92,7 @@ impl SyncActor {
             set,
             stores,
             merge: None,
-            head,
+            head_store,
             fetch_state: None,
             fetches: Fetches::default(),
             doubtful_rounds: 0,
@@ -95,7 +102,7 @@ impl SyncActor {
     /// Takes documents that the agent has fetched; see [`Fetches::answer`].
     pub fn take_fetched(&mut self, fetched: FetchedDocuments) -> bool {
         let is_taken = self.fetches.answer(fetched);
-        self.set.live_status.set_fetches(self.fetches.open());
+        self.set.live_status.set_fetches(self.fetches.next_requests());
         is_taken
     }
 
@@ -111,7 +118,7 @@ impl SyncActor {
         }
 
         if let Some(merge) = self.open_merge().await? {
-            merge.start_runs(false).await?;
+            merge.start_runs().await?;
             if merge.is_busy() {
                 return Ok(NextStep::Soon);
             }
@@ -119,6 +126,7 @@ impl SyncActor {
         Ok(NextStep::Idle)
     }
 
+    /// The merge, which is opened on first use; `None` if the store has no initial sync.
     async fn open_merge(&mut self) -> Result<Option<&mut InitialSyncMerge>, WorkError> {
         if self.merge.is_none() {
             self.merge = InitialSyncMerge::open(&self.set, &self.stores.sync).await?;
@@ -138,25 +146,25 @@ impl SyncActor {
 
         let head = merge.finish(&set).await?;
         self.merge = None;
-        // Drop the old head before the new one is opened.
-        self.head = None;
-        self.head = Some(HeadStore::new(set, self.incarnation, head).await);
+        // An earlier attempt may have left a head, whose lock `HeadStore::new` would wait for forever.
+        self.head_store = None;
+        self.head_store = Some(HeadStore::new(set, self.incarnation, head).await);
         self.publish(record, Phase::ApplyingOplog).await
     }
 
     /// Publishes the head as a recovery image, then advances the phase. In the other order, a crash in between would
     /// leave a phase without its head.
     async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head_error)?;
-        head.publish_recovery_image(record).await?;
+        let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
+        head_store.publish_recovery_image(record).await?;
         self.enter_phase(record, phase).await
     }
 
     /// Applies the stored oplog up to `until`; returns whether it got there.
     async fn apply_until(&mut self, until: Optime) -> Result<bool, WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head_error)?;
-        let mut reader = self.stores.oplog.read(head.head.applied());
-        while head.head.applied() < until {
+        let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
+        let mut reader = self.stores.oplog.read(head_store.head.applied());
+        while head_store.head.applied() < until {
             let Some(slice) = reader.next().await? else {
                 // A former owner may have stored slices that this process has not listed yet.
                 if self.stores.oplog.adopt_next().await? {
@@ -164,9 +172,11 @@ impl SyncActor {
                 }
                 return Ok(false);
             };
-            apply_slice(head, &slice, until.ts)?;
-            head.flush_if_needed().await?;
-            self.set.live_status.set_applied(self.incarnation, head.head.applied());
+            apply_slice(head_store, &slice, until.ts)?;
+            head_store.flush_if_needed().await?;
+            self.set
+                .live_status
+                .set_applied(self.incarnation, head_store.head.applied());
         }
         Ok(true)
     }
@@ -177,7 +187,9 @@ impl SyncActor {
         let stop = record
             .sync_stop
             .ok_or_else(|| WorkError::Blocked("the stop optime is not known; resync".into()))?;
-        self.head.as_mut().ok_or_else(no_head_error)?.head.scanned_until(stop);
+        let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
+        // Tell the head that its scanned documents may already contain the changes up to `stop`.
+        head_store.head.scanned_until(stop);
         if !self.apply_until(stop).await? {
             return Ok(NextStep::Soon);
         }
@@ -191,7 +203,7 @@ impl SyncActor {
     /// Parts of a collection may be missing if the scan saw it as dropped. So the head must not have it at the stop
     /// optime either.
     async fn require_dropped(&self) -> Result<(), WorkError> {
-        let head = &self.head.as_ref().ok_or_else(no_head_error)?.head;
+        let head = &self.head_store.as_ref().ok_or_else(no_head_error)?.head;
         let dropped = self.stores.sync.ended().await?.map(|end| end.dropped);
         let name_in_head = |uuid: &CollectionUuid| head.collection(*uuid).map(|collection| collection.namespace());
         match undropped_collection_error(&dropped.unwrap_or_default(), name_in_head) {
@@ -202,18 +214,18 @@ impl SyncActor {
 
     /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
     async fn ask_for_documents(&mut self) -> Result<bool, WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head_error)?;
-        let missing = head.compact_all().await?;
-        let mut doubtful = head.head.take_doubtful();
+        let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
+        let missing = head_store.compact_all().await?;
+        let mut doubtful = head_store.head.take_doubtful();
 
         // Doubtful documents are best read as of the head's own position, since such a copy needs no replay. That is not
         // possible while a transaction is open: the copy may contain a prepared transaction whose commit entry comes later.
-        let position = head.head.applied();
-        let can_read_at_position = head.head.source_reads_the_past() && head.head.replay_from() == position;
+        let position = head_store.head.applied();
+        let can_read_at_position = head_store.head.source_reads_the_past() && head_store.head.replay_from() == position;
         let at = can_read_at_position.then_some(position);
 
         let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
-        if gives_up || head.head.has_unlisted_doubts() {
+        if gives_up || head_store.head.has_unlisted_doubts() {
             tracing::warn!(
                 "initial sync: some documents changed too often to be read again, and may have their fields in another order \
                  than at the source; `headwater verify source {} --full` finds them",
@@ -244,9 +256,11 @@ impl SyncActor {
         Ok(!missing.is_empty() || !doubtful.is_empty())
     }
 
+    /// Queues requests for the agent to read these documents: as of `at`, or else as they are now.
     fn request(&mut self, documents: &[MissingDocument], at: Option<Optime>) {
         let mut by_collection: BTreeMap<CollectionUuid, Vec<String>> = BTreeMap::new();
         for document in documents {
+            // A key that cannot be decoded gives no `_id` to ask for.
             if let Some(id) = &document.id {
                 by_collection
                     .entry(document.collection)
@@ -266,7 +280,7 @@ impl SyncActor {
                 });
             }
         }
-        self.set.live_status.set_fetches(self.fetches.open());
+        self.set.live_status.set_fetches(self.fetches.next_requests());
     }
 
     /// Records the phase in the control state. For `Complete`, it also deletes the sync slices.
@@ -314,16 +328,17 @@ impl SyncActor {
             return self.apply_oplog(record).await;
         };
 
-        let head = self.head.as_mut().ok_or_else(no_head_error)?;
+        let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
         if !fetch_state.has_arrived {
             let (arrived, is_all) = self.fetches.take_arrived();
             for fetched in arrived {
                 fetch_state.observed = fetch_state.observed.max(fetched.observed);
                 for document in fetched.documents {
-                    head.head
+                    head_store
+                        .head
                         .put_document(fetched.collection, document, fetched.observed)
                         .await?;
-                    head.flush_if_needed().await?;
+                    head_store.flush_if_needed().await?;
                 }
             }
             if !is_all {
@@ -360,7 +375,7 @@ impl SyncActor {
             return Ok(NextStep::Again);
         }
 
-        validate_head(&self.head.as_ref().ok_or_else(no_head_error)?.head).await?;
+        validate_head(&self.head_store.as_ref().ok_or_else(no_head_error)?.head).await?;
         let command = Command::SetConsistentFrom {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
@@ -461,7 +476,8 @@ impl Work for SyncActor {
 
     fn gauge(&self) -> Option<Gauge> {
         let blocks = self.set.block_gauge();
-        // After a restart the same runs are built again, for which no block is read or written.
+        // Without `activity`, the supervisor never takes this actor for hung. Blocks are no measure of it: after a restart the
+        // same runs are built again, for which no block is read or written.
         Some(Box::new(move || Progress {
             activity: None,
             ..blocks()

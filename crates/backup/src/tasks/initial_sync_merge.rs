@@ -1,6 +1,14 @@
 //! Merges the slices of an initial sync into a head. Sorted runs are built from the slices that have arrived while
 //! others still arrive.
 //!
+//! The agent scans each collection in one or more *parts*, and sends each part as numbered *slices*. A *run* is a sequence of
+//! documents that is sorted by key, and stored as blocks.
+//!
+//! ```text
+//! slices of a part  ->  groups of slices  ->  runs of each group  ->  one layer for each collection
+//!                groups()            runs_of()              merge_into()
+//! ```
+//!
 //! Nothing here is durable. After a crash the same slices give the same runs, whose blocks are in the store already.
 
 use std::collections::BTreeMap;
@@ -25,7 +33,9 @@ use crate::replica_set::blocks::blocks;
 struct Group {
     collection: CollectionUuid,
     part: u32,
+    /// The number of its first slice.
     from: u32,
+    /// The number after that of its last slice.
     to: u32,
 }
 
@@ -63,8 +73,10 @@ pub struct InitialSyncMerge {
     builder: Builder,
     sync: Arc<SyncStore>,
     begin: SyncBeginHeader,
+    /// The collections that the start of the sync lists.
     metas: BTreeMap<CollectionUuid, Arc<CollectionMeta>>,
     grouped: Grouped,
+    /// The groups that have no task yet. Each moves on to `building`, and then to `runs`.
     waiting: std::collections::VecDeque<Group>,
     building: Running<(Group, Vec<SortedRun>)>,
     runs: BTreeMap<Group, Vec<SortedRun>>,
@@ -91,9 +103,15 @@ impl InitialSyncMerge {
 
     /// Starts runs that can be built and collects finished ones. Waits only if the greatest number of runs is being
     /// built already.
-    pub async fn start_runs(&mut self, ended: bool) -> Result<(), WorkError> {
+    pub async fn start_runs(&mut self) -> Result<(), WorkError> {
+        let has_scan_ended = false;
+        self.start_groups(has_scan_ended).await
+    }
+
+    /// Starts a task for each new group. Once the scan has ended, that includes the groups that are not full.
+    async fn start_groups(&mut self, has_scan_ended: bool) -> Result<(), WorkError> {
         self.waiting
-            .extend(groups(&self.sync.arrived(), &mut self.grouped, ended));
+            .extend(groups(&self.sync.arrived(), &mut self.grouped, has_scan_ended));
         while let Some(Some(run)) = self.building.next().now_or_never() {
             self.store_run(run)?;
         }
@@ -138,7 +156,8 @@ impl InitialSyncMerge {
     /// Called when every slice has arrived: finishes the runs, merges those of each collection, and returns the head at
     /// the start of the scan.
     pub async fn finish(&mut self, set: &ReplicaSetContext) -> Result<Head, WorkError> {
-        self.start_runs(true).await?;
+        let has_scan_ended = true;
+        self.start_groups(has_scan_ended).await?;
         while let Some(run) = self.building.next().await {
             self.store_run(run)?;
         }
@@ -283,6 +302,7 @@ async fn runs_of(
             part,
             number,
         };
+        // At most one of `documents` and `leaves` has contents: a slice of one kind ends the run of the other kind.
         match sync.read(&slice).await? {
             SliceContent::Documents(payload) => {
                 runs.extend(builder.adopt(meta, &std::mem::take(&mut leaves)).await?);

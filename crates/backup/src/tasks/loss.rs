@@ -43,7 +43,9 @@ struct Peak {
 /// The peaks of one count within the span.
 #[derive(Debug, Default)]
 struct Peaks {
+    /// From the oldest and highest to the newest and lowest.
     values: VecDeque<Peak>,
+    /// The present count.
     now: u64,
 }
 
@@ -85,6 +87,7 @@ struct Decline {
 }
 
 impl Peaks {
+    /// Records that the count is `value` after the entry `at`. The span is `within_s` seconds long.
     fn observe(&mut self, at: Optime, value: u64, within_s: u32) {
         self.now = value;
         while self.values.back().is_some_and(|known| known.value <= value) {
@@ -171,6 +174,7 @@ impl LossWatch {
     /// Records the counts after the entry `at`. `is_move` marks an entry that moves a document between shards.
     pub fn observe(&mut self, at: Optime, live: &Live, is_move: bool) {
         let within_s = self.limits.within_s;
+        // Shifting all peaks for each move would be slow. So moves are left out of the count until `take` shifts the peaks once.
         let documents = live.documents.saturating_add_signed(-self.moved);
         if is_move {
             self.moved += documents as i64 - self.documents.now as i64;

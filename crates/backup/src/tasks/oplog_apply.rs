@@ -3,6 +3,9 @@
 //!
 //! Begin at `step`, at the end of this file. It applies a few slices, and then serves whatever waits for the head.
 //!
+//! A *recovery image* is the one from which the head is opened after a restart or a failover. Other actors never hold the head:
+//! they leave requests in `image_requests`, `read` and `repair`, which wait there until the head is at a suitable position.
+//!
 //! The checkpoint of a sharded cluster limits how far the head may go. For its image, the head also applies the later commits of
 //! transactions that were prepared by then. It is then *ahead* of its position, and gives no recovery image and no other snapshot
 //! until the oplog has reached those commits.
@@ -41,13 +44,18 @@ const SLICES_PER_STEP: usize = 8;
 pub struct OplogApplyActor {
     set: Arc<ReplicaSetContext>,
     head: HeadStore,
+    /// Entries reach the head through this watch, which looks out for losses at the source.
     watch: SourceWatch,
     reader: OplogReader,
     /// A slice with entries that an open checkpoint does not let through yet.
-    held: Option<OplogSlice>,
+    held_slice: Option<OplogSlice>,
+    /// The position of the last recovery image.
     recovery_image_at: Optime,
+    /// When that image was published, or else when this actor began.
     recovery_image_ms: i64,
+    /// The oplog that was applied since then, which a new owner would have to replay.
     backlog: ReplayBacklog,
+    /// Decides which recovery images are kept as window images.
     window: WindowImages,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
@@ -58,10 +66,10 @@ pub struct OplogApplyActor {
     /// Whether the former head failed, and this one has not published a recovery image yet.
     is_retry: bool,
     /// The requests for images that wait for the head, each with the number of compactions that must have ended.
-    images: Vec<(ImageRequest, u64)>,
-    /// The read of a comparison. It waits for each answer, so a request replaces the one before.
+    image_requests: Vec<(ImageRequest, u64)>,
+    /// A read for the comparison with the source. That waits for each answer, so a request replaces the one before.
     pub read: Option<ReadRequest>,
-    /// The repair of a comparison.
+    /// The corrections that the comparison wants to take effect.
     pub repair: Option<RepairRequest>,
 }
 
@@ -117,7 +125,7 @@ impl OplogApplyActor {
             head,
             watch,
             reader,
-            held: None,
+            held_slice: None,
             recovery_image_at: recovery_image.at,
             recovery_image_ms,
             backlog: ReplayBacklog::default(),
@@ -126,7 +134,7 @@ impl OplogApplyActor {
             next_adoption: Instant::now(),
             adoption_backoff: Backoff::new(LOOK_PAUSE.start, LOOK_PAUSE.end),
             is_retry,
-            images: Vec::new(),
+            image_requests: Vec::new(),
             read: None,
             repair: None,
         })
@@ -140,7 +148,7 @@ impl OplogApplyActor {
         } else {
             self.head.compactions_begun()
         };
-        self.images.push((request, compactions));
+        self.image_requests.push((request, compactions));
     }
 
     async fn publish_recovery_image(&mut self) -> Result<(), WorkError> {
@@ -169,13 +177,14 @@ impl OplogApplyActor {
 
         let (state, record) = self.set.record()?;
         let applied = self.head.head.applied();
-        let known = record.head_stop().map(|stop| stop.after);
+        let recorded_stop = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
-            Err(WorkError::Blocked(reason)) if known != Some(applied) && state.has(Feature::HeadStops) => {
+            // An entry stops the head, and the control state does not say so yet.
+            Err(WorkError::Blocked(reason)) if recorded_stop != Some(applied) && state.has(Feature::HeadStops) => {
                 Some((applied, reason.clone()))
             }
             // The head has passed the entry that had stopped it, as after an upgrade. So the stop is cleared.
-            Ok(()) if known.is_some_and(|after| applied > after) => None,
+            Ok(()) if recorded_stop.is_some_and(|after| applied > after) => None,
             _ => return outcome,
         };
 
@@ -221,12 +230,9 @@ impl OplogApplyActor {
 
     /// Writes the image of a checkpoint once the head is exactly there: everything up to the checkpoint time is
     /// applied, and every transaction that was prepared by then is decided. Otherwise the next step tries again.
-    async fn write_checkpoint_image(
-        &mut self,
-        id: &SnapshotId,
-        attempt: u32,
-        at: Ts,
-    ) -> Result<Option<NextStep>, WorkError> {
+    ///
+    /// Returns whether the control state has accepted an image.
+    async fn write_checkpoint_image(&mut self, id: &SnapshotId, attempt: u32, at: Ts) -> Result<bool, WorkError> {
         let (state, record) = self.set.record()?;
         let applied = self.head.head.applied();
         if applied.ts > at {
@@ -240,16 +246,17 @@ impl OplogApplyActor {
                 why,
             };
             submit(&self.set.ctx.control, command).await?;
-            return Ok(None);
+            return Ok(false);
         }
 
+        // This member may have no entry at the checkpoint time. A later entry then proves that no earlier one is to come.
         let has_reached_checkpoint =
-            applied.ts == at || self.held.as_ref().is_some_and(|slice| slice.header.last.ts > at);
+            applied.ts == at || self.held_slice.as_ref().is_some_and(|slice| slice.header.last.ts > at);
         if !has_reached_checkpoint {
-            return Ok(None);
+            return Ok(false);
         }
         let Some(commits) = self.later_commits(at).await? else {
-            return Ok(None);
+            return Ok(false);
         };
 
         self.head.head.commit_early(&commits)?;
@@ -279,19 +286,19 @@ impl OplogApplyActor {
             .is_err_and(|error| error.kind == RequestErrorKind::Unavailable)
         {
             // The command may still be applied, so the image is kept for as long as that can take.
-            return submitted.map(|_| None).map_err(WorkError::from);
+            return submitted.map(|_| false).map_err(WorkError::from);
         }
 
         self.set.image_published(&written.image);
         drop(written.groom_guard);
         match submitted {
-            Ok(_) => Ok(Some(NextStep::Again)),
+            Ok(_) => Ok(true),
             Err(error) if error.kind == RequestErrorKind::Stale => Err(WorkError::Fenced(error.message)),
             // The checkpoint has failed meanwhile.
             Err(error) => {
                 let reason = error.message;
                 tracing::info!("an image for checkpoint {id} was not taken: {reason}");
-                Ok(None)
+                Ok(false)
             }
         }
     }
@@ -359,11 +366,12 @@ impl OplogApplyActor {
         Ok(())
     }
 
-    /// Lets a repair take effect, and publishes the image that preserves it. After a fault the head is opened again, so
+    /// Lets a repair take effect, and publishes the image that preserves it. After an error the head is opened again, so
     /// that it never goes on with a repair that the control state lacks.
     async fn repair(&mut self, request: RepairRequest) -> Result<(), WorkError> {
         let (_, record) = self.set.record()?;
         self.head.apply_repair(&request.repair).await?;
+        // `is_copy`: the repair corrects no difference, but adds collections that the backup has not had before.
         let (example, is_copy) = match request.kind {
             RepairKind::Difference(example) => (example, false),
             RepairKind::Copy => (String::new(), true),
@@ -450,6 +458,7 @@ impl OplogApplyActor {
     }
 
     /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.
+    /// `is_waited_for` says that an image or a checkpoint waits for the head, which shortens the pause between two looks.
     async fn adopt_slices(&mut self, is_waited_for: bool) -> Result<bool, WorkError> {
         let now = Instant::now();
         if is_waited_for {
@@ -460,7 +469,7 @@ impl OplogApplyActor {
             return Ok(false);
         }
 
-        let is_found = self.held.is_none() && self.oplog.adopt_next().await?;
+        let is_found = self.held_slice.is_none() && self.oplog.adopt_next().await?;
         if is_found {
             self.adoption_backoff.reset();
         }
@@ -474,9 +483,9 @@ impl OplogApplyActor {
         let mut has_applied = false;
         let mut bound = ApplyLimit::Free;
         for _ in 0..SLICES_PER_STEP {
-            let next = match self.held.take() {
+            let next = match self.held_slice.take() {
                 None => self.reader.next().await?,
-                held => held,
+                held_slice => held_slice,
             };
             let Some(slice) = next else {
                 next_step = NextStep::Idle;
@@ -486,10 +495,10 @@ impl OplogApplyActor {
             // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
             // here, so a slice from before that has nothing that must wait.
             bound = self.checkpoint_limit()?;
-            let limit = self.last_allowed(&bound);
-            self.apply(&slice, limit.unwrap_or(Ts::MAX)).await?;
-            if limit.is_some_and(|limit| slice.header.last.ts > limit) {
-                self.held = Some(slice);
+            let last_allowed = self.last_allowed(&bound);
+            self.apply(&slice, last_allowed.unwrap_or(Ts::MAX)).await?;
+            if last_allowed.is_some_and(|last_allowed| slice.header.last.ts > last_allowed) {
+                self.held_slice = Some(slice);
                 break;
             }
 
@@ -499,9 +508,11 @@ impl OplogApplyActor {
             has_applied = true;
         }
 
+        // The loop may have ended before it read the limit, or the limit may have changed while it waited for a slice.
         if next_step == NextStep::Idle {
             bound = self.checkpoint_limit()?;
         }
+        // Slices arrive although the looks find none, so the agent sends them here. The next look can wait.
         if has_applied && self.adoption_backoff.failures() >= LOOKS_UNTIL_SETTLED {
             self.next_adoption = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
         }
@@ -514,7 +525,7 @@ impl OplogApplyActor {
         let is_ready = |(request, compactions): &mut (ImageRequest, u64)| {
             is_exact && request.at_least <= applied.ts && self.head.has_ended_compactions(*compactions)
         };
-        let ready: Vec<_> = self.images.extract_if(.., is_ready).collect();
+        let ready: Vec<_> = self.image_requests.extract_if(.., is_ready).collect();
 
         for (request, _) in ready {
             let (_, record) = self.set.record()?;
@@ -542,15 +553,14 @@ impl Work for OplogApplyActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.require_repairs()?;
         let (mut next_step, bound) = self.apply_next_slices().await?;
-        if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
-            next_step = self
-                .write_checkpoint_image(&id, attempt, at)
-                .await?
-                .unwrap_or(next_step);
+        if let ApplyLimit::CheckpointTime(id, attempt, at) = bound
+            && self.write_checkpoint_image(&id, attempt, at).await?
+        {
+            next_step = NextStep::Again;
         }
 
-        self.images.retain(|(request, _)| !request.answer.is_closed());
-        let is_waited_for = !self.images.is_empty() || !matches!(self.checkpoint_limit()?, ApplyLimit::Free);
+        self.image_requests.retain(|(request, _)| !request.answer.is_closed());
+        let is_waited_for = !self.image_requests.is_empty() || !matches!(self.checkpoint_limit()?, ApplyLimit::Free);
         if next_step == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
             next_step = NextStep::Again;
         }

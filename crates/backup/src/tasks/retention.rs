@@ -3,6 +3,9 @@
 //!
 //! Write order: command, then deletion. In the other order, a point in time would be offered that is gone already.
 //! `headwater_cluster::retention` decides, and decides again when the command is applied.
+//!
+//! To *release* oplog is to submit that command. The header of `cluster/src/plan/retention.rs` explains *floor* and *gap*. An
+//! *archive* is a restore that a client fetches as a stream. Begin at `step`, at the end of this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,7 +74,7 @@ impl RetentionActor {
         }
     }
 
-    async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
+    async fn expire_snapshots(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let now_ms = self.set.ctx.expiry_time_ms();
         let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
         let may_expire = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
@@ -152,6 +155,7 @@ impl RetentionActor {
         outcome
     }
 
+    /// Raises the floor of the current oplog and deletes what lies before it, merges slices, and then cuts the gaps.
     async fn trim_current(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let oplog = self.set.stores(record.incarnation).await?.oplog;
         let Some((start, _)) = oplog.range() else {
@@ -167,6 +171,7 @@ impl RetentionActor {
         {
             floor = Some(needed);
         }
+        // Also if the floor has not moved: an earlier round may have ended between its command and the deletion.
         if let Some(floor) = floor.filter(|floor| start < *floor) {
             oplog.trim(floor).await.inspect_err(report)?;
         }
@@ -181,6 +186,7 @@ impl RetentionActor {
         } else {
             Vec::new()
         };
+        // Merge until no slices are left to merge.
         while oplog.merge_past(merge, &lost).await.inspect_err(report)?.slices > 0 {}
 
         let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
@@ -211,6 +217,7 @@ impl RetentionActor {
         Ok(())
     }
 
+    /// Deletes the oplog of an ended incarnation, if it has expired or may expire now.
     async fn remove_ended(
         &mut self,
         state: &State,
@@ -223,6 +230,7 @@ impl RetentionActor {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
             // restored some. A bucket is searched only while it has a manifest.
             let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await;
+            // The number of deleted objects; `None` if the store forbids deleting them.
             match unless_immutable(removed)? {
                 Some(0) if retention::is_long_expired(state, &self.set.id, incarnation) => {
                     self.removed.insert(incarnation);
@@ -290,7 +298,7 @@ impl Work for RetentionActor {
         // These read the control state only, so every step of the actor's timer can afford them.
         let (state, record) = self.set.record()?;
         if !history::is_disputed(&state) {
-            self.expire(&state, &record).await?;
+            self.expire_snapshots(&state, &record).await?;
         }
         self.end_forgotten_archives(&state, &record).await?;
 

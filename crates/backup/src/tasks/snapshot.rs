@@ -1,4 +1,7 @@
 //! The Snapshot actor: requests an image when a snapshot is due or was asked for, and publishes it.
+//!
+//! A snapshot takes two commands. `RequestSnapshot`, from this actor or a user, adds a record without an image. Each step takes
+//! one such record, asks the owner of the head for an image that includes all stored oplog, and submits `CompleteSnapshot`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +206,8 @@ impl Work for SnapshotActor {
         let began = Instant::now();
         let gauge = self.set.block_gauge();
         let before = gauge().achieved;
-        let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least, true)).await {
+        let is_snapshot = true;
+        let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least, is_snapshot)).await {
             Ok(Some(written)) => written,
             // The head is slow, but still writes blocks.
             Err(_) if gauge().achieved != before => return Ok(NextStep::Again),
@@ -221,6 +225,7 @@ impl Work for SnapshotActor {
 
         // The image lacks a collection that entered the backup only while the head was being asked. Wait for its copy.
         if written.image.coverage.missing > 0 && self.awaits_copy(asked) {
+            // This image is given up, so a groom need not spare it any longer.
             self.set.image_published(&written.image);
             return Ok(NextStep::after_ms(LOOK_AGAIN_MS));
         }

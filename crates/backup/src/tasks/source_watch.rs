@@ -1,5 +1,8 @@
 //! Watches the source of a complete backup while the oplog is applied: detects losses of data, and changes that are not
 //! in the oplog.
+//!
+//! [`SourceWatch::apply`] sees each entry, and only takes notes. [`SourceWatch::report`] runs after each few slices, and turns
+//! each event into a *hold*, which keeps the last point in time before it restorable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +43,7 @@ pub struct SourceWatch {
     clock: ClockWatch,
     /// The position of the head when it was opened.
     began: Ts,
+    /// The patterns of the collections that users empty on purpose, which is no loss.
     purges: BTreeSet<String>,
     is_shard: bool,
     /// Whether a change of the source without its oplog was reported. Once per process is enough.
@@ -99,6 +103,7 @@ impl SourceWatch {
         self.publish_names(head);
     }
 
+    /// Shows the names of the head's collections in the live status.
     fn publish_names(&mut self, head: &Head) {
         let known = self.set.live_status.collections();
         let is_recent = self.names_published.is_some_and(|at| at.elapsed() < NAMES_EVERY);
@@ -124,6 +129,7 @@ impl SourceWatch {
         self.losses.after(counts_before, entry, head, is_move);
         self.clock.observe(entry, head.applied().ts);
 
+        // An entry for a collection that the head does not know means that it was created without an entry.
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_reported_unlogged {
             let mut named = unknown.into_values().filter_map(|unknown| unknown.namespace);
@@ -188,6 +194,7 @@ impl SourceWatch {
             }
             self.events.remove(0);
         }
+        // Followers go no further than this position, so it advances only once all holds are placed.
         if self.events.is_empty() {
             self.set.live_status.set_watched(self.incarnation, head.applied());
         }
@@ -228,7 +235,8 @@ fn uncovered(
         .filter(|name| is_users(name))
         .peekable();
     // A filter that keeps no collection of users is a typing error, unless other shards have the wanted collections.
-    if is_shard || of_users.peek().is_none() || of_users.any(|name| filter.includes(name)) {
+    let has_user_collections = of_users.peek().is_some();
+    if is_shard || !has_user_collections || of_users.any(|name| filter.includes(name)) {
         return None;
     }
     Some(Uncovered::Everything(format!(
