@@ -67,6 +67,8 @@ pub(super) async fn repair_or_record(
     if finding.kind.is_of_blocks() || finding.kind == DamageKind::Image {
         window_images::drop_after_damage(set).await?;
     }
+
+    // A finding about a manifest says itself what needs the image. For lost blocks, the images are walked.
     let Affected {
         mut snapshots,
         mut head,
@@ -346,7 +348,8 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
                 &format!("block {id} does not match its id (detected during a read)"),
             )
         };
-        let recorded = repair_or_record(set, finding, true).await?;
+        let is_partial = true;
+        let recorded = repair_or_record(set, finding, is_partial).await?;
         repaired.extend(recorded.repaired.then_some(recorded.text));
     }
     count_repairs(set, repaired).await

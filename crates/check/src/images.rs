@@ -1,4 +1,10 @@
 //! Checks images: their manifests, and everything they refer to.
+//!
+//! A *walk* reads the manifest and the tree nodes of each image that is in use. A block that is missing or damaged is a *fault*.
+//! The faults are grouped into one *finding* for each pack, since damage is recorded by object. To *heal* is to fetch what is
+//! lost from a second copy.
+//!
+//! Retention and grooms go on during a check. So a fault counts only if its image is still in use afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +28,17 @@ use super::run::Run;
 
 /// How many recovery images are checked if each is replaced while it is read.
 const RECOVERY_IMAGES_MAX: u32 = 3;
+
+/// How many of the needed blocks a walk has seen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WalkExtent {
+    /// Those of one snapshot.
+    OneSnapshot,
+    /// Perhaps not all: a manifest could not be read, or an initial sync needs leaves that no image refers to yet.
+    Incomplete,
+    /// All of them, so any other block is not needed.
+    Complete,
+}
 
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
@@ -99,26 +116,26 @@ impl Run {
         loop {
             // Images come and go during the walk, so each round chooses from the present state.
             let state = self.set.state()?;
-            let wanted = |needed: &ImageUser| match &self.snapshot {
-                Some(id) => needed.snapshots.contains(id),
-                None => !needed.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MAX,
+            let wanted = |users: &ImageUser| match &self.snapshot {
+                Some(id) => users.snapshots.contains(id),
+                None => !users.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MAX,
             };
             let mut left = living_images(&state, &self.set.id).into_iter();
-            let Some((name, needed)) = left.find(|(name, needed)| !walked.contains(name) && wanted(needed)) else {
+            let Some((name, users)) = left.find(|(name, users)| !walked.contains(name) && wanted(users)) else {
                 break;
             };
-            recovery_images += u32::from(needed.head);
+            recovery_images += u32::from(users.head);
             walked.insert(name.clone());
 
-            let image = self.check_manifest(&name, &needed).await?;
+            let image = self.check_manifest(&name, &users).await?;
             all_read &= image.is_some();
             if let Some(image) = image {
-                let known = inspection.faults.len();
+                let faults_before = inspection.faults.len();
                 inspection.image(&blocks, &image).await?;
                 let now = self.set.state()?;
-                if inspection.faults.len() > known && !living_images(&now, &self.set.id).contains_key(&name) {
+                if inspection.faults.len() > faults_before && !living_images(&now, &self.set.id).contains_key(&name) {
                     // The image was removed during the check, so its blocks may be gone.
-                    inspection.faults.truncate(known);
+                    inspection.faults.truncate(faults_before);
                 }
             }
 
@@ -143,16 +160,19 @@ impl Run {
         // for other nodes, too.
         store.flush().await?;
 
-        // An initial sync needs leaves that no image refers to yet.
         let knows_all_needed_blocks = all_read && self.set.record()?.1.phase == Phase::Complete;
-        let is_partial = self.snapshot.is_some();
-        let is_complete = !is_partial && knows_all_needed_blocks;
+        let extent = if self.snapshot.is_some() {
+            WalkExtent::OneSnapshot
+        } else if knows_all_needed_blocks {
+            WalkExtent::Complete
+        } else {
+            WalkExtent::Incomplete
+        };
         let mut findings = findings_by_pack(
             inspection.faults,
             |id| store.pack_of(&id),
             &store.damaged_packs(),
-            is_partial,
-            is_complete,
+            extent,
         );
 
         for (key, detail) in stored.unsound() {
@@ -161,10 +181,11 @@ impl Run {
             finding.lost.extend(store.blocks_in(key));
         }
 
+        // Blocks whose pack is not known are recorded under one made-up name.
         let unlocated = layout::packs::unknown(self.set.repository.replica_set());
         match findings.get_mut(LOST_PACK) {
             Some(finding) => finding.object = unlocated,
-            None if is_complete => self.record_intact(&unlocated).await?,
+            None if extent == WalkExtent::Complete => self.record_intact(&unlocated).await?,
             None => {}
         }
         Ok(findings.into_values().collect())
@@ -176,7 +197,7 @@ impl Run {
         blocks: &Arc<dyn Blocks>,
         inspection: &mut Inspection,
     ) -> Result<(), WorkError> {
-        let known = inspection.faults.len();
+        let faults_before = inspection.faults.len();
         for named in self.set.record()?.1.window_images {
             let image = match self.set.repository.images(named.incarnation).get(&named.name).await {
                 Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => None,
@@ -186,7 +207,7 @@ impl Run {
                 inspection.image(blocks, image).await?;
             }
 
-            let is_damaged = inspection.faults.drain(known..).count() > 0 || image.is_none();
+            let is_damaged = inspection.faults.drain(faults_before..).count() > 0 || image.is_none();
             // It may have expired during the check.
             if is_damaged && self.set.record()?.1.window_images.contains(&named) {
                 return window_images::drop_after_damage(&self.set).await;
@@ -195,7 +216,7 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the manifest of an image, and compares it with the control state.
+    /// Reads the manifest of an image, and compares it with the control state. `None` if it is missing, damaged or differs.
     async fn check_manifest(
         &mut self,
         name: &(Incarnation, String),
@@ -257,17 +278,16 @@ fn mismatch(image: &Image, named: &ImageRef) -> Option<String> {
     ))
 }
 
-/// Groups faulty blocks by the pack that should have them. Unless the walk `is_partial`, every pack with an unreadable
-/// index gets a finding. If the walk `is_complete` and no block is missing, no image needs those packs.
+/// Groups faulty blocks by the pack that should have them. Each of the `damaged` packs, whose index is unreadable, gets a finding
+/// too, unless only one snapshot was walked. If a complete walk has located every block, no image needs those packs.
 fn findings_by_pack(
     faults: Vec<BlockError>,
     pack_of: impl Fn(headwater_model::BlockId) -> Option<String>,
     damaged: &[String],
-    is_partial: bool,
-    is_complete: bool,
+    extent: WalkExtent,
 ) -> BTreeMap<String, Finding> {
     let mut findings: BTreeMap<String, Finding> = BTreeMap::new();
-    let is_needless = is_complete && faults.iter().all(|fault| pack_of(fault.id).is_some());
+    let is_needless = extent == WalkExtent::Complete && faults.iter().all(|fault| pack_of(fault.id).is_some());
     for fault in faults {
         let (object, kind) = match (pack_of(fault.id), damaged.first()) {
             (Some(pack), _) => (pack, DamageKind::Blocks),
@@ -284,7 +304,7 @@ fn findings_by_pack(
     }
 
     for pack in damaged {
-        if is_partial && !findings.contains_key(pack) {
+        if extent == WalkExtent::OneSnapshot && !findings.contains_key(pack) {
             continue;
         }
         let detail = "its index cannot be read";

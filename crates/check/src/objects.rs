@@ -1,4 +1,8 @@
 //! Reads stored objects completely: packs in the order of their names, the oplog from end to end.
+//!
+//! A check of all data reads everything at once. A *scrub* is the daily, throttled check that reads a part, and a *cycle* is the
+//! series of scrubs that reads everything once. So two positions advance here: `self.cursor`, from which this check resumes after
+//! an interruption, and `self.cycle`, from which the next scrub goes on. Only a scrub has the second.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,6 +109,7 @@ impl Run {
             return Ok(());
         }
 
+        // `fault` concerns the pack as a whole, and `bad` lists single blocks.
         let finding = match verdict.fault {
             Some(detail) => Finding {
                 lost: wanted,
@@ -181,10 +186,11 @@ impl Run {
         incarnation: Incarnation,
         store: &std::sync::Arc<headwater_store::oplog_store::OplogStore>,
     ) -> Result<(), WorkError> {
-        let read_before = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
-        let read_before = read_before.filter(|(of, _)| *of == incarnation).map(|(_, at)| at);
-        let from = self.cursor.oplog.get(&incarnation.0).copied().or(read_before);
         let scrubbed_until = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
+        let from_cycle = scrubbed_until
+            .filter(|(scrubbed, _)| *scrubbed == incarnation)
+            .map(|(_, at)| at);
+        let from = self.cursor.oplog.get(&incarnation.0).copied().or(from_cycle);
         if scrubbed_until.is_some_and(|(scrubbed, _)| scrubbed > incarnation) {
             // An ended incarnation was read when it was the current one.
             return Ok(());
@@ -198,11 +204,11 @@ impl Run {
             if let Walked::Sound {
                 key,
                 last,
-                bytes: slice,
+                bytes: slice_bytes,
                 ..
             } = &walked
             {
-                bytes += slice;
+                bytes += slice_bytes;
                 let state = self.set.state()?;
                 let known = state.integrity_of(&self.set.id).and_then(|known| known.damage.get(key));
                 if known.is_some_and(|damage| was_read_again(damage.oplog, start, *last)) {
@@ -261,6 +267,8 @@ impl Run {
         Ok(true)
     }
 
+    /// Records a damaged object of the oplog. The entries in `range`, `(after, until)`, are lost; `None` if it is not known
+    /// which.
     async fn record_broken(
         &mut self,
         incarnation: Incarnation,

@@ -1,4 +1,7 @@
 //! Runs one check from its start, or from where it was interrupted, to its end.
+//!
+//! `Run::inspect` chooses the steps for each kind of check. Those are methods of [`Run`] in other files, such as `images.rs`,
+//! `objects.rs` and `source.rs`. This file has what they share: recording findings, and reporting progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +42,7 @@ pub(super) struct Run {
     pub set: Arc<ReplicaSetContext>,
     pub reach: Reach,
     pub kind: CheckKind,
+    /// The only snapshot to check; `None` for the whole backup.
     pub snapshot: Option<SnapshotId>,
     /// The progress and the findings so far.
     pub progress: CheckProgress,
@@ -47,6 +51,7 @@ pub(super) struct Run {
     pub cycle: Option<ScrubCycle>,
     number: u64,
     began: Instant,
+    /// How long it had run before it was interrupted.
     took_before_ms: u64,
     last_report: Instant,
 }

@@ -74,6 +74,7 @@ impl Run {
         }
     }
 
+    /// One attempt, from the last saved position until the cycle is complete or the budget of bytes is used up.
     async fn continue_comparison(&mut self, full: bool, dry_run: bool) -> Result<(), WorkError> {
         if self.set.record()?.1.phase != Phase::Complete {
             return Err(WorkError::Blocked(
@@ -139,6 +140,8 @@ impl Run {
             let range = ranges.next().await?;
             comparer.compare_range(&ranges, &range).await?;
 
+            // A range without an upper bound ends its collection. The next UUID need not exist: `open` takes the first from
+            // there.
             comparer.position.collection = match range.bounds.to {
                 Some(_) => Some(ranges.collection.uuid),
                 None => next_uuid(ranges.collection.uuid),
@@ -151,6 +154,7 @@ impl Run {
         }
     }
 
+    /// Takes over the progress of the comparer, unless corrections are pending: a new attempt must find those again.
     async fn save(&mut self, comparer: &Comparer) -> Result<(), WorkError> {
         if let Some(progress) = comparer.durable_progress() {
             self.progress = progress;
@@ -176,6 +180,7 @@ fn start(last: Option<&Comparison>, full: bool, now_ms: i64) -> Comparison {
     }
 }
 
+/// The position after a cycle. If no range was left out, everything has been compared since the cycle began.
 fn end_of_cycle(position: &Comparison) -> Comparison {
     Comparison {
         collection: None,

@@ -1,4 +1,7 @@
 //! The blocks and images of one replica set in a copy: they are added, scrubbed and groomed.
+//!
+//! A *scrub* reads packs to find damage, and heals it from the first store. A *groom* marks the blocks that the images need as
+//! *live*, and moves them out of packs that are mostly dead. Both together are *maintenance*. Neither deletes a pack itself.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -156,6 +159,7 @@ impl Pair {
         Ok(damaged)
     }
 
+    /// Marks the blocks of an image as live, reading only the copy.
     async fn mark(&self, image: &ImageRef, marks: &mut dyn LiveBlockMarker) -> Result<(), HeadError> {
         let manifest = self.copy.images(image.incarnation).get(&image.name).await?;
         let blocks: Arc<dyn Blocks> = self.copy.blocks().clone();
@@ -177,6 +181,7 @@ impl Pair {
 
         done.counts.images = images.len() as u64;
         for image in images {
+            // A damaged image is transferred again, which also marks its blocks: see `Missing`.
             let marked = match self.mark(image, &mut scan).await {
                 Err(error) if is_damage(&error) => match self.transfer(image, |_| {}).await {
                     Ok(()) => {

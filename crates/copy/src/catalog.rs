@@ -2,6 +2,9 @@
 //!
 //! A new leader raises the fence, and then reads the catalog. Each writer checks the fence after it has written a catalog,
 //! and deletes only what that catalog has given up. So a successor knows of every deletion, however late it takes effect.
+//!
+//! Each encrypted deployment has its own *part* of the catalog, which is *sealed* with its data key. `claim.rs` explains claim,
+//! fence and marker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +39,7 @@ pub struct CopyCatalog {
     /// The count of recoveries in the name of the newest catalog. A trial recovery from this copy may have raised it, and the
     /// names of later catalogs must sort after that one.
     recoveries: u64,
+    /// How many catalogs this writer has tried to write. With its epoch, that numbers them.
     attempts: u32,
     /// The newest catalog, if this leader knows which that is.
     written: Option<Catalog>,
@@ -149,6 +153,7 @@ impl CopyCatalog {
         }
     }
 
+    /// Checks the claim and the history, and writes a marker.
     async fn mark(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
         let finding = self.check(ctx).await?;
         self.marking.write(ctx, self.objects.as_ref(), &finding).await

@@ -91,8 +91,8 @@ impl AskedCheck {
     }
 }
 
-/// Fails the checks of the copies for which there is a reason.
-pub async fn fail(ctx: &NodeContext, reason: impl Fn(&str) -> Option<String>) -> Result<(), StoreError> {
+/// Fails each running check if `reason` returns one for the name of its copy. The other checks go on.
+pub async fn fail_if(ctx: &NodeContext, reason: impl Fn(&str) -> Option<String>) -> Result<(), StoreError> {
     for check in Vec::from_iter(running(&ctx.control.state())) {
         if let Some(reason) = reason(&check.copy) {
             check.end(ctx, Err(&reason)).await?;

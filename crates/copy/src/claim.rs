@@ -1,4 +1,13 @@
 //! Decides whether this cluster may write a copy, and takes it over from a cluster that has ended.
+//!
+//! Three kinds of objects in the copy decide that:
+//!
+//! - The *claim* names the cluster whose copy it is.
+//! - *Markers* are random, and the control state records them too. An unknown one reveals another writer with the same claim.
+//! - The *fence* has the highest epoch of any writer, and stops former leaders. Its prefix is `""`, the root of the store.
+//!
+//! If the copy and the control state disagree, the copy is *disputed*, and is not written. A user can *reclaim* it, which
+//! overrides that. Begin with `claim`, at the end of this file.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -81,6 +90,7 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
             Epoch(0) => Err(foreign()),
             _ => Ok(Claim::Missing),
         },
+        // The store has deployments of this cluster, and is another cluster's copy (`true`) or its first store (`false`).
         (Some(claim), Some(stored)) if is_related(state, &stored) => match ownership::is_copy(&claim) {
             true if state.recoveries > stored.plain.recoveries => Ok(Claim::OfPredecessor),
             true => Ok(Claim::OfRelative),

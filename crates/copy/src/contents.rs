@@ -5,6 +5,12 @@
 //! In most methods `self` is the copy, whose state is called `own`, and `first` is the first store, whose state is called
 //! `theirs`. The `follow…` methods take settings over from the first store. [`Contents::wanted`] chooses the snapshots to
 //! transfer, [`Contents::admit`] adds them afterwards, and [`Contents::expire`] removes them by the copy's own retention.
+//!
+//! Snapshots are copied in the order of their [`Rank`]: incarnation, position, id. If the first store has A, B and C when a copy
+//! begins, the copy gets C, and then every later one. Deleting C in the first store does not remove it from the copy.
+//!
+//! A user may *keep* a snapshot indefinitely, or *date* it, that is, choose its expiry. In a copy, either can only extend its
+//! life.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +39,7 @@ pub struct Group {
 }
 
 /// Lets a snapshot expire at the later of two times: `own_ms` by the retention of the copy, and `chosen_ms` by a user's choice.
+/// If the user's time wins, `tiers_end_ms` remembers the copy's own, so that the choice can be taken back.
 fn set_expiry(snapshot: &mut Snapshot, own_ms: Option<i64>, chosen_ms: Option<i64>) {
     snapshot.expires_ms = own_ms.max(chosen_ms);
     snapshot.tiers_end_ms = if chosen_ms > own_ms { own_ms } else { None };
@@ -137,12 +144,13 @@ impl Contents {
     fn follow_names(&mut self, first: &Contents) {
         let mut taken: BTreeSet<DeploymentName> = first.names.values().cloned().collect();
         for (directory, name) in &mut self.names {
+            // Shortened, to leave room for the suffix.
             let stem = &name.as_str()[..name.as_str().len().min(limits::NAME_MAX_BYTES / 2)];
-            let others = (1..=taken.len()).filter_map(|n| DeploymentName::new(&format!("{stem}-removed-{n}")).ok());
+            let numbered = (1..=taken.len()).filter_map(|n| DeploymentName::new(&format!("{stem}-removed-{n}")).ok());
             let free = || {
                 [name.clone()]
                     .into_iter()
-                    .chain(others)
+                    .chain(numbered)
                     .find(|name| !taken.contains(name))
             };
             *name = first
@@ -174,6 +182,7 @@ impl Contents {
         own.deployments.insert(directory.clone(), deployment);
         self.names.entry(directory.clone()).or_insert_with(|| directory.clone());
 
+        // The holds are replaced by those of the first store. An active hold that is unknown there was lost.
         let is_known = |number: &u64| {
             theirs
                 .holds
@@ -261,19 +270,17 @@ impl Contents {
     /// Whether the stores have different deployments in a directory, or the copy has a later incarnation. Both happen after a
     /// recovery from an earlier state.
     pub fn conflicts_with(&self, first: &Contents, directory: &DeploymentName) -> bool {
-        let both = self
-            .state
-            .deployments
-            .get(directory)
-            .zip(first.state.deployments.get(directory));
-        let is_ahead =
-            |(set, record): (_, &ReplicaSet)| self.images(set).any(|image| image.incarnation > record.incarnation);
-        both.is_some_and(|(own, theirs)| own.created_ms != theirs.created_ms)
-            || first
-                .state
-                .replica_sets
-                .range(ReplicaSetId::all_of(directory))
-                .any(is_ahead)
+        let own = self.state.deployments.get(directory);
+        let theirs = first.state.deployments.get(directory);
+        if own
+            .zip(theirs)
+            .is_some_and(|(own, theirs)| own.created_ms != theirs.created_ms)
+        {
+            return true;
+        }
+
+        let mut their_sets = first.state.replica_sets.range(ReplicaSetId::all_of(directory));
+        their_sets.any(|(set, record)| self.images(set).any(|image| image.incarnation > record.incarnation))
     }
 
     /// The newest snapshot of a replica set.
@@ -303,16 +310,16 @@ impl Contents {
         later.sort();
 
         if newest.is_none() {
-            // A shard that was added begins after the newest copied snapshot of the other members. Its own newest one is never
-            // skipped.
-            let others = self
+            // The copy has nothing of this replica set, so it skips all but the newest snapshot. A shard that was added skips
+            // only those up to the newest copied snapshot of the other members, since each later checkpoint needs all members.
+            let others_copied_to = self
                 .state
                 .sets_of(set.deployment())
                 .filter_map(|other| Some(self.newest(other)?.1.ts))
                 .max();
             let older = later
                 .iter()
-                .take_while(|(_, at, _)| others.is_none_or(|others| at.ts <= others))
+                .take_while(|(_, at, _)| others_copied_to.is_none_or(|others_copied_to| at.ts <= others_copied_to))
                 .count();
             later.drain(..older.min(later.len().saturating_sub(1)));
         }
@@ -339,8 +346,9 @@ impl Contents {
     /// Adds snapshots whose blocks, images and oplog are in the copy. They expire by the retention of the copy, unless a user has
     /// chosen a later date.
     pub fn admit(&mut self, Group { id, mut members }: Group) {
-        let mut chosen = Vec::new();
+        let mut chosen_expiries = Vec::new();
         for (set, snapshot) in &mut members {
+            // A copy has no head. Its newest snapshot serves as the recovery image.
             let is_newest = rank(&id, snapshot) > self.newest(set);
             if let Some(record) = self.state.replica_sets.get_mut(set)
                 && is_newest
@@ -353,13 +361,14 @@ impl Contents {
                 record.consistent_from = snapshot.image.as_ref().map(|image| image.at);
                 record.recovery_image.clone_from(&snapshot.image);
             }
-            chosen.push(((set.clone(), id.clone()), snapshot.chosen_expiry_ms()));
+            chosen_expiries.push(((set.clone(), id.clone()), snapshot.chosen_expiry_ms()));
             snapshot.completed_ms.get_or_insert(snapshot.asked_ms);
             snapshot.expires_ms = None;
         }
 
+        // This sets the expiry by the copy's tiers. The users' choices are applied on top of that.
         retention::add_complete(&mut self.state, &id, members);
-        for (key, chosen_ms) in chosen {
+        for (key, chosen_ms) in chosen_expiries {
             if let Some(snapshot) = self.state.snapshots.get_mut(&key) {
                 set_expiry(snapshot, snapshot.expires_ms, chosen_ms);
             }
@@ -396,6 +405,7 @@ impl Contents {
             return;
         };
 
+        // The oplog up to a floor has expired, so `Optime::LAST` gives up a whole incarnation. A floor never goes back.
         let present = plan.oplog_needed_from.map(|from| (record.incarnation, from));
         let over = tips
             .iter()
@@ -456,11 +466,11 @@ impl Contents {
             start,
             tip,
         });
-        let own = undamaged(&self.state, set, whole)
+        let part_with_snapshot = undamaged(&self.state, set, whole)
             .into_iter()
             .find(|part| part.start <= at && at <= part.tip);
 
-        let undamaged_until = own.map_or(at, |part| part.tip);
+        let undamaged_until = part_with_snapshot.map_or(at, |part| part.tip);
         let gap_starts = gaps.iter().filter(|(_, until)| *until > at).map(|(after, _)| *after);
         let end = gap_starts.fold(undamaged_until, Optime::min);
         Some(end.max(at).ts)

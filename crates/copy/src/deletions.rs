@@ -42,6 +42,7 @@ impl Deletions {
             if requests_left == 0 {
                 break;
             }
+            // Requests were left, so the copy has rejected the deletion of the remaining packs.
             if !condemned.is_empty() {
                 self.resting_sets
                     .insert(set.clone(), Instant::now() + PAUSE_AFTER_REJECTION);

@@ -8,6 +8,10 @@
 //!
 //! Begin with [`Copier`], the actor. `writer.rs` has its rounds, and `contents.rs` decides what a copy keeps. The *first store*
 //! is the one that the backups are written to.
+//!
+//! A *round* is short: it copies new oplog, and publishes the catalog. A *job* may take hours: it copies the blocks of a
+//! snapshot, or scrubs and grooms. At most one job runs, across many rounds. It is no task of its own, but a future that the
+//! actor polls during each round and during the pause after it.
 
 mod blocks;
 mod catalog;
@@ -37,9 +41,11 @@ use headwater_store::layout;
 use headwater_store::objects::StoreError;
 use writer::{Running, Writer};
 
-/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only answers other clusters.
+/// The longest pause between two rounds, and so before a new snapshot is copied. Even a round without work shows another cluster
+/// that asks that this copy has a writer.
 const PAUSE: Duration = Duration::from_secs(5);
 
+/// Submits commands to the control state, several at once.
 async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
     for commands in commands.chunks(limits::COPY_OPLOGS_AT_ONCE) {
         let submitted = commands
@@ -62,8 +68,11 @@ fn failure_record(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i
 /// The actor that writes one copy, on the leader.
 pub struct Copier {
     ctx: NodeContext,
+    /// The settings of its copy; for `None`, see [`Copier::needed`].
     target: Option<CopyTarget>,
+    /// `None` until the copy is claimed, and again after the right to write it was lost.
     writer: Option<Writer>,
+    /// `Gone` without a job, `Future` while one runs, and `Done` while its result waits for the next round.
     job: MaybeDone<Running>,
 }
 
@@ -93,6 +102,7 @@ impl Copier {
         let ctx = &self.ctx;
         let state = self.ctx.control.state();
         let own = SharedSettings::of(&ctx.tuning).copies;
+        // The other daemons are asked for their settings only if the control state has a copy that the leader's settings lack.
         let mut others = BTreeMap::new();
         if copies::unknown_to(&state, &own).next().is_some() {
             let all = SharedSettings::of_others(ctx).await.into_iter();
@@ -105,7 +115,7 @@ impl Copier {
         }
 
         let lacks = |name: &str| ctx.tuning.copies.iter().all(|copy| copy.name != name);
-        checks::fail(ctx, |name| {
+        checks::fail_if(ctx, |name| {
             lacks(name).then(|| "the leader's settings lack this copy".to_owned())
         })
         .await?;
@@ -117,7 +127,8 @@ impl Copier {
     /// Runs a round while the job goes on.
     async fn round(&mut self, target: &CopyTarget) -> Result<(), StoreError> {
         if !history::agrees(&self.ctx, Duration::MAX).await? {
-            // The copy would follow a control state that lacks holds and snapshots.
+            // The copy would follow a control state that lacks holds and snapshots. As an error of the claim, this also ends the
+            // writer and its job.
             return Err(catalog::claim_error(
                 "it is not written while the control state and the store differ in their history",
             ));
@@ -131,13 +142,14 @@ impl Copier {
             writer.finish(&set, done);
         }
 
-        if matches!(self.job, MaybeDone::Gone) {
-            let may_start_job = true;
+        let may_start_job = matches!(self.job, MaybeDone::Gone);
+        if may_start_job {
             self.job = writer.round(may_start_job).await?.map_or(MaybeDone::Gone, maybe_done);
             return Ok(());
         }
+
         // Drive the running job during the round. If it ends first, its result waits in `self.job` for the next round.
-        match select(pin!(writer.round(false)), &mut self.job).await {
+        match select(pin!(writer.round(may_start_job)), &mut self.job).await {
             Either::Left((outcome, _)) => outcome.map(drop),
             Either::Right(((), round)) => round.await.map(drop),
         }
@@ -146,7 +158,9 @@ impl Copier {
     /// Runs a round, records whether it has failed, and gives the pause after it to the job.
     async fn run_round_and_report(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
         let error = self.round(target).await.err();
-        // After any other error the job goes on, so that a network fault does not restart hours of work.
+
+        // Without the right to write the copy, the writer and its job end. `catalog::claim_error` reports that under the key of
+        // the claim. After any other error the job goes on, so that a network fault does not restart hours of work.
         let is_fenced = matches!(&error, Some(StoreError::Fenced { .. }));
         let is_claim_error = matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM);
         if is_fenced || is_claim_error {
@@ -156,7 +170,9 @@ impl Copier {
 
         let copy = target.name.clone();
         let reason = error.map(|error| error.to_string());
-        checks::fail(&self.ctx, |name| if name == copy { reason.clone() } else { None }).await?;
+        // The checks that wait for this copy fail with its round.
+        checks::fail_if(&self.ctx, |name| if name == copy { reason.clone() } else { None }).await?;
+
         let known = self
             .ctx
             .control

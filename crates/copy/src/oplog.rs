@@ -1,4 +1,8 @@
 //! The oplogs of one replica set in a copy.
+//!
+//! Each incarnation has an oplog, which is copied segment by segment after its *tip*, the last entry that the copy has. If the
+//! first store has lost the next entries, the copy leaves a gap, and continues at a later snapshot. `own` is the oplog in the
+//! copy, and `source` that in the first store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +49,7 @@ async fn continue_oplog(
             return Ok(Transfer::Complete);
         }
 
+        // Try the tip first, and then each later start. The inner error says why nothing can be copied from there.
         let mut outcome = Err("no snapshot leads to it".to_owned());
         let later = starts
             .iter()
@@ -126,8 +131,9 @@ impl Oplogs {
         };
         let mut transfer = Transfer::Complete;
 
-        let begun = self.tips().into_keys().next_back().unwrap_or_default();
-        for (incarnation, own) in self.open.range(begun..) {
+        // Once the copy has entries of an incarnation, it never continues an earlier one.
+        let newest_begun = self.tips().into_keys().next_back().unwrap_or_default();
+        for (incarnation, own) in self.open.range(newest_begun..) {
             let images = images.iter().filter(|image| image.incarnation == *incarnation);
             let starts = images
                 .flat_map(|image| [image.replay_from.min(image.at), image.at])
@@ -156,7 +162,7 @@ impl Oplogs {
         done.damage.extend(self.damage);
         for (incarnation, oplog) in self.open.into_iter().filter(|(_, oplog)| oplog.range().is_some()) {
             let oplog = Arc::new(oplog.with_others(Arc::new(FirstOplog(first.clone(), incarnation))));
-            let mut faults = oplog.check_structure().await?.1;
+            let (_, mut faults) = oplog.check_structure().await?;
 
             let segments = oplog.segments().into_iter();
             for (previous, last) in segments.filter(|(_, last)| share.has(&last.ts.to_string())) {
@@ -176,6 +182,7 @@ impl Oplogs {
                 }
             }
 
+            // The check of the structure and a walk may both have found an object, which is healed once.
             let mut seen = BTreeSet::new();
             for fault in faults {
                 if let Walked::Broken { key, after, detail, .. } = fault

@@ -3,6 +3,10 @@
 //! A snapshot takes several rounds. One round starts a *job* (`jobs.rs`), which copies its blocks in the background.
 //! [`Writer::finish`] then puts it into `arrived`. A later round transfers the oplog of all its members, admits it, and
 //! publishes a catalog. Only then does the control state get the new [`Reach`], which says what the copy can restore.
+//!
+//! Begin with [`Writer::round`]. `first` is what the first store contains, and `catalog.contents` what the copy does. Changes to
+//! the latter are in memory until `publish`. To *follow* a deployment is to take over its settings, and a *transfer* copies
+//! oplog. Deployments and replica sets go by their directories here, since a copy outlives their names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,6 +60,7 @@ impl EndedJob {
 /// What the leader remembers of a replica set.
 #[derive(Default)]
 struct Progress {
+    /// What the copy can restore. `Writer::report` records it in the control state.
     reach: Reach,
     /// When its oplog is copied next; `None` for at once.
     due: Option<Instant>,
@@ -69,7 +74,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// Applies the retention.
+    /// Applies the copy's retention to `contents`, and notes which snapshots are left. `tips` has the end of each oplog.
     fn expire(
         &mut self,
         contents: &mut Contents,
@@ -138,7 +143,8 @@ impl Writer {
             .get(&target.name)
             .map(|copy| copy.sets.clone())
             .unwrap_or_default();
-        let marking = claim(ctx, target, known.values().any(|reach| reach.snapshots > 0)).await?;
+        let has_had_snapshots = known.values().any(|reach| reach.snapshots > 0);
+        let marking = claim(ctx, target, has_had_snapshots).await?;
 
         let progress = |(set, reach): (&ReplicaSetId, &Reach)| {
             (
@@ -200,7 +206,11 @@ impl Writer {
             .await;
         let transfers: BTreeMap<_, _> = due.into_iter().zip(transfers).collect();
 
-        let has_oplog = |set: &ReplicaSetId| matches!(transfers.get(set), Some(Ok((_, transfer))) if *transfer != Transfer::Unfinished);
+        // A snapshot is admitted once each member has all the oplog that it can get, so an interrupted transfer counts too.
+        let has_oplog = |set: &ReplicaSetId| match transfers.get(set) {
+            Some(Ok((_, transfer))) => *transfer != Transfer::Unfinished,
+            _ => false,
+        };
         for group in self.arrived.extract_if(.., |group| group.members.keys().all(has_oplog)) {
             tracing::info!(copy = self.target.name, snapshot = %group.id, "a snapshot is copied");
             self.catalog.contents.admit(group);
@@ -316,6 +326,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Copies new oplog of a replica set, for the snapshots that the copy has and for those that it is about to get.
     async fn transfer(&self, first: &Contents, set: &ReplicaSetId) -> Result<(Oplogs, Transfer), StoreError> {
         let ctx = &self.ctx;
         let contents = &self.catalog.contents;
@@ -362,6 +373,7 @@ impl Writer {
     ) {
         let contents = &mut self.catalog.contents;
         let progress = self.sets.entry(set.clone()).or_default();
+        // An unfinished transfer is due again at once.
         progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
         progress.oplog_error = match &transfer {
             Transfer::Interrupted(reason) => Some(reason.clone()),
@@ -433,6 +445,7 @@ impl Writer {
             .get(copy)
             .map(|known| known.sets.clone())
             .unwrap_or_default();
+        // A reach of `None` removes the record of a replica set that neither store has any more.
         let mut changed: Vec<_> = known
             .keys()
             .filter(|set| !self.sets.contains_key(set))
@@ -491,12 +504,12 @@ impl Writer {
         waiting.sort_by_key(|(_, progress)| &progress.last_job);
 
         for (set, progress) in waiting {
-            let failed = progress.last_job.as_ref().filter(|job| job.error.is_some());
+            let failed_job = progress.last_job.as_ref().filter(|job| job.error.is_some());
+            let has_just_failed = failed_job.is_some_and(|job| job.at.elapsed() < JOB_PAUSE);
+            // No catalog lists an arrived snapshot yet, so a job would copy it again, or groom its blocks away.
             let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
-            if failed.is_some_and(|job| job.at.elapsed() < JOB_PAUSE)
-                || arrived.any(|other| other.deployment() == set.deployment())
-                || contents.conflicts_with(first, set.deployment())
-            {
+            let awaits_admission = arrived.any(|other| other.deployment() == set.deployment());
+            if has_just_failed || awaits_admission || contents.conflicts_with(first, set.deployment()) {
                 continue;
             }
 
@@ -516,11 +529,11 @@ impl Writer {
 
             let needs_maintenance = !is_groomed || checks.contains_key(set);
             let may_copy = !(needs_maintenance && progress.copy_failed);
-            let next = wanted
+            let to_copy = wanted
                 .next()
                 .filter(|group| may_copy && !contents.would_overtake(first, group));
             let check = checks.remove(set);
-            if next.is_none() && !needs_maintenance {
+            if to_copy.is_none() && !needs_maintenance {
                 continue;
             }
 
@@ -530,7 +543,7 @@ impl Writer {
                 published: contents.clone(),
                 epoch: take_epoch(&self.ctx).await?,
             };
-            let work = match next {
+            let work = match to_copy {
                 Some(group) => job.copy(group, wanted.collect()).map(Done::Copied).boxed_local(),
                 None => job
                     .maintain(set.clone(), progress.reach.clone(), check)

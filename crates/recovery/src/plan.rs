@@ -7,6 +7,9 @@
 //!
 //! What the store has and the newest catalog does not name is unreferenced, and the next groom removes it. An
 //! incarnation that began after the catalog is not continued, since the progress of its initial sync is not known.
+//!
+//! Begin with [`plan_recovery`]. `found` is what the scan saw in the store. `known` begins as the catalog, and is corrected step
+//! by step until it agrees with `found`. *By evidence* means concluded from images and oplog, without a catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +117,7 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     let mut losses = Vec::new();
     let mut base = Catalog::default();
     let mut used_catalog = None;
+    // The list ends with the first catalog that is whole, so at most one is `Ok`.
     for (name, read) in &found.catalogs {
         match read {
             Ok(catalog) => {
@@ -128,8 +132,8 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     }
 
     let is_newest_whole = found.catalogs.first().is_some_and(|(_, read)| read.is_ok());
-    let named = found.catalogs.iter().map(|(name, _)| name.recoveries).max();
-    let recoveries = named.unwrap_or_default().max(base.recoveries) + 1;
+    let recoveries_in_names = found.catalogs.iter().map(|(name, _)| name.recoveries).max();
+    let recoveries = recoveries_in_names.unwrap_or_default().max(base.recoveries) + 1;
     let epochs = found.sets.values().map(|set| set.epoch);
     let last_epoch = Epoch(epochs.fold(base.last_epoch, Epoch::max).0.saturating_add(EPOCH_GAP));
 
@@ -142,13 +146,16 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         .flat_map(|set| set.incarnations.values())
         .flat_map(|contents| contents.images.keys());
     let mut epochs = images.filter_map(|name| epoch_of(name));
-    if !is_newest_whole || epochs.any(|epoch| epoch.0 > base.last_epoch.0.saturating_add(EPOCH_GAP)) {
+    let is_catalog_outdated =
+        !is_newest_whole || epochs.any(|epoch| epoch.0 > base.last_epoch.0.saturating_add(EPOCH_GAP));
+    if is_catalog_outdated {
         known.add_evidence(found, now_ms, &mut losses);
     }
 
     for (set, record) in &mut known.sets {
         let found_set = found.sets.get(set).cloned().unwrap_or_default();
         *record = continued_record(set, record, &found_set, &mut losses);
+        // Window images are a cache, so damaged ones are dropped without a report.
         record.window_images.retain(|image| {
             let contents = found_incarnation(Some(&found_set), image.incarnation);
             require_image(Some(&found_set), image).is_ok()
@@ -163,6 +170,7 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     losses.extend(known.rest.iter().filter_map(damage::describe));
     for (name, deployment) in &mut known.deployments {
         deployment.key = found.keys.get(name).cloned().or(deployment.key.take());
+        // A catalog has no secrets. A deployment that needs them stays stopped until a user sets its source again.
         deployment.active &= !redact::is_withheld(&deployment.uri);
     }
 
@@ -193,6 +201,7 @@ struct ParsedCatalog {
     deployments: BTreeMap<DeploymentName, Deployment>,
     sets: BTreeMap<ReplicaSetId, ReplicaSet>,
     snapshots: BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
+    /// The replica sets that a user has removed at some time. One may have been added again since.
     retired: BTreeSet<ReplicaSetId>,
     /// All other pieces, which are taken over unchanged.
     rest: Vec<CatalogEntry>,
@@ -344,7 +353,8 @@ impl ParsedCatalog {
 
     /// Drops the snapshots in the trash of which an image is missing.
     fn drop_lost_trash(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
-        let lost = |piece: &CatalogEntry| {
+        // The id of the entry and the reason, if this piece is such a snapshot.
+        let loss_of = |piece: &CatalogEntry| {
             let CatalogEntry::Trash { id, entry } = piece else {
                 return None;
             };
@@ -353,13 +363,12 @@ impl ParsedCatalog {
             };
             members.iter().find_map(|(set, snapshot)| {
                 let set = ReplicaSetId::new(entry.directory.clone(), set).ok()?;
-                Some((
-                    *id,
-                    require_image(found.sets.get(&set), snapshot.image.as_ref()?).err()?,
-                ))
+                let image = snapshot.image.as_ref()?;
+                let reason = require_image(found.sets.get(&set), image).err()?;
+                Some((*id, reason))
             })
         };
-        let lost: BTreeMap<u64, String> = self.rest.iter().filter_map(lost).collect();
+        let lost: BTreeMap<u64, String> = self.rest.iter().filter_map(loss_of).collect();
 
         self.rest
             .retain(|piece| !matches!(piece, CatalogEntry::Trash { id, .. } if lost.contains_key(id)));
@@ -451,6 +460,7 @@ fn is_consistent(found: &FoundImage) -> bool {
     found.consistent_from.is_some_and(|from| found.image.at >= from)
 }
 
+/// Fails with the reason if the manifest of an image is missing or damaged.
 fn require_image(found_set: Option<&FoundReplicaSet>, image: &ImageRef) -> Result<(), String> {
     match found_incarnation(found_set, image.incarnation).and_then(|contents| contents.images.get(&image.name)) {
         Some(Ok(_)) => Ok(()),
@@ -464,16 +474,16 @@ fn record_by_evidence(found_set: &FoundReplicaSet) -> ReplicaSet {
     let newest = found_set.incarnations.last_key_value();
     let incarnation = newest.map_or(Incarnation(1), |(incarnation, _)| *incarnation);
     let image = newest.and_then(|(_, contents)| consistent_images(contents).pop());
-    let described = image.and_then(|image| newest?.1.images.get(&image.name)?.as_ref().ok());
+    let manifest = image.and_then(|image| newest?.1.images.get(&image.name)?.as_ref().ok());
 
     ReplicaSet {
         incarnation,
         epoch: Epoch::default(),
         node: NodeId::default(),
         phase: Phase::Complete,
-        source_version: described.map_or_else(|| "unknown".to_owned(), |found| found.source_version.clone()),
+        source_version: manifest.map_or_else(|| "unknown".to_owned(), |found| found.source_version.clone()),
         sync_stop: None,
-        consistent_from: described.and_then(|found| found.consistent_from),
+        consistent_from: manifest.and_then(|found| found.consistent_from),
         recovery_image: image.cloned(),
         problem: None,
         next_snapshot_ms: None,
@@ -530,6 +540,7 @@ fn continued_record(
         }
     };
 
+    // The head begins with the image that the catalog names, or else with the newest. No gap in the oplog may follow it.
     let named = record.recovery_image.as_ref();
     let whole = |image: &&ImageRef| require_image(Some(found_set), image).is_ok();
     let newest = || consistent_images(contents).into_iter().next_back();
@@ -549,6 +560,7 @@ fn continued_record(
     }
 }
 
+/// The record of a replica set that begins again with an initial sync, in the incarnation after `after`.
 fn new_incarnation(record: &ReplicaSet, after: Incarnation) -> ReplicaSet {
     ReplicaSet {
         incarnation: Incarnation(after.0 + 1),

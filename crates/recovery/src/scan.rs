@@ -1,5 +1,11 @@
 //! Reads what a store says about the lost cluster. It decides nothing. An error of the store ends it; damage is
 //! recorded as a finding.
+//!
+//! [`scan_store`] reads the newest catalog that is whole, and then the *outline* of the store: a partial listing whose names
+//! show the replica sets, incarnations and epochs. It then reads the data keys, the manifests of images, and the range of each
+//! oplog. An incarnation may have a *saved listing*, an object with the names of its images, which spares listing them all.
+//!
+//! In `Result<Result<T, String>, StoreError>`, the inner error is damage, and the outer one ends the scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,6 +128,7 @@ pub async fn scan_store(
         with_saved_listing.extend(record_object(&mut found.sets, &object.key));
     }
 
+    // What is left of a deployment that was being erased does not come back.
     for piece in pieces {
         if let CatalogEntry::Erasing { directory, .. } = piece {
             found.sets.retain(|set, _| set.deployment() != directory);
@@ -234,7 +241,8 @@ async fn decrypt_catalog(
     Ok(Ok(whole))
 }
 
-/// The newest wrapping of a data key.
+/// A data key as the newest master key wraps it. After a rotation, the records `written` in the store may be ahead of the
+/// catalog.
 fn newest_wrapping(key: WrappedKey, written: Vec<WrappedKey>) -> WrappedKey {
     let mut newer = written.into_iter();
     newer
@@ -286,6 +294,7 @@ fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) 
         }
         Evidence::Image(incarnation, name) => {
             let images = &mut found_set.incarnations.entry(incarnation).or_default().images;
+            // `read_incarnation` replaces this placeholder.
             images.insert(name.to_owned(), Err("it was not read".to_owned()));
         }
         Evidence::ListedImages(incarnation) => {
@@ -296,6 +305,7 @@ fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) 
     None
 }
 
+/// Reads the manifests of the images that the outline has shown, and the range of the oplog.
 async fn read_incarnation(
     objects: &Arc<dyn Objects>,
     images: &ImageStore,
@@ -341,8 +351,9 @@ pub async fn detect_running_cluster(
     let end = Instant::now() + patience;
     let before = &volatile_objects(objects, found).await?;
 
-    let watch = |delay: Duration| async move {
-        let end = end + if patience.is_zero() { patience } else { delay };
+    // If the knock cannot be written, a leader takes longer to show itself. A patience of zero never waits.
+    let watch = |extra_wait: Duration| async move {
+        let end = if patience.is_zero() { end } else { end + extra_wait };
         while Instant::now() < end {
             tokio::time::sleep(POLL_INTERVAL.min(end - Instant::now())).await;
             if let Some(new) = volatile_objects(objects, found).await?.difference(before).next() {
@@ -370,6 +381,7 @@ async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Resul
         if let Some((newest, contents)) = found_set.incarnations.last_key_value() {
             listed.extend(objects.list(&layout::sync::directory(&prefix, *newest)).await?);
 
+            // New images and slices sort after those that the scan has found, so only the ends of their directories are listed.
             let images = layout::images::directory(&prefix, *newest);
             let last_image = contents.images.keys().filter_map(|name| position_of(name)).max();
             let start = layout::images::key(&images, &layout::images::names_from(last_image.unwrap_or_default()));

@@ -2,6 +2,15 @@
 //!
 //! A *suspect* is a document that may differ. It is read at a secondary first, and at the primary only if it still differs. The
 //! primary's version becomes a *correction*. Corrections wait in memory until [`Comparer::repair`] applies them all to the head.
+//!
+//! ```text
+//! compare_range   finds the suspects of a range of `_id`s
+//! settle          reads each on both sides: it is equal, different, or undecided because it has changed meanwhile
+//! correct         records the differences as damage, and keeps the corrections
+//! repair          places a hold, publishes an image with the corrections, and clears the damage
+//! ```
+//!
+//! A document that ends neither equal nor corrected is *unsettled*. The [`Mode`] leaves out some of these steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +44,9 @@ const CORRECTION_BYTES: u64 = 128;
 
 /// Corrections that have not taken effect yet.
 struct Pending {
+    /// When the first one was found.
     since: Instant,
+    /// The memory that they take.
     bytes: u64,
     /// For each collection the first difference, and the number of all.
     collections: BTreeMap<Namespace, (String, u64)>,
@@ -55,7 +66,9 @@ pub(super) enum Mode {
 /// Compares definitions and ranges, and counts what it finds.
 pub(super) struct Comparer {
     pub sides: Sides,
+    /// The counts and findings that users see. Its field `comparison` is kept in `position` meanwhile.
     pub progress: CheckProgress,
+    /// How far the comparison has got, and what it has met so far.
     pub position: Comparison,
     /// In [`Mode::Heal`], the lost ranges of the collection that is compared.
     pub lost: Vec<LostRange>,
@@ -111,6 +124,7 @@ impl Comparer {
             self.repair().await?;
         }
 
+        // Views are documents of `system.views`. The source has no order for those, so the first range has them all.
         let open = |head: &Head, _: &Repair| {
             let views = head
                 .collections()
@@ -180,6 +194,7 @@ impl Comparer {
             return self.settle_lost(collection, suspects).await;
         }
 
+        // Each attempt reads only the suspects that the one before has left undecided.
         for _ in 0..READ_ATTEMPTS {
             let at_secondary = documents::compare(&self.sides, collection, Secondary, suspects).await?;
             let different = at_secondary
@@ -215,6 +230,7 @@ impl Comparer {
         Ok(())
     }
 
+    /// Records differences that the primary has confirmed, and keeps its versions as corrections if they are to be repaired.
     async fn correct(
         &mut self,
         collection: &ComparedCollection,
@@ -308,8 +324,8 @@ impl Comparer {
             .entry(namespace.clone())
             .or_insert((what.to_owned(), 0));
         *total += count;
-        // Only the first differences of a collection are recorded as damage.
-        if self.mode == Mode::Repair && *total == count && !self.unrepaired.contains(namespace) {
+        let is_first_of_collection = *total == count;
+        if self.mode == Mode::Repair && is_first_of_collection && !self.unrepaired.contains(namespace) {
             self.record_damage(namespace, what).await?;
         }
         Ok(true)
@@ -351,6 +367,7 @@ impl Comparer {
         ));
     }
 
+    /// Logs a finding and keeps it for the report, unless that is full.
     pub fn warn(&mut self, text: String) {
         if self.progress.findings.len() < limits::CHECK_FINDINGS_KEPT {
             tracing::warn!("comparison with the source: {text}");
@@ -389,6 +406,7 @@ impl Comparer {
             let before = self.sides.read_head(|head, _| head.applied().ts).await?;
             let reason = format!("the source differed from its oplog ({example}), so the backup copies that again");
             set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
+            // The repaired image must be later than the point in time that is held.
             self.sides.await_position(Ts(before.0.saturating_add(1))).await?;
         }
 

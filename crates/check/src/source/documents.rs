@@ -14,7 +14,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::comparison::{ComparedMember, FINGERPRINT, LENGTH, Layout, Wanted, is_view_of_buckets};
 
-use super::ranges::{ComparedCollection, Range, Ranges, Summary, id_of};
+use super::ranges::{ComparedCollection, Range, Ranges, Summary, id_document};
 use super::sides::{HeadPosition, Sides, malformed};
 
 /// Documents that may differ.
@@ -27,7 +27,7 @@ pub(super) async fn suspects(
     ranges: &Ranges,
     range: &Range,
 ) -> Result<Option<Suspects>, WorkError> {
-    let read = |wanted: Wanted| sides.read_source(member, ranges.at.ts, ranges.collection.read(wanted));
+    let read = |wanted: Wanted| sides.read_source(member, ranges.at.ts, ranges.collection.read_request(wanted));
 
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
@@ -55,10 +55,11 @@ pub(super) async fn suspects(
     Ok(Some(unequal(backup, source, ranges.collection.awaits_trim)))
 }
 
+/// Reads what the agent sends in place of a document: its `_id`, fingerprint and length.
 fn summary(sent: &[u8]) -> Summary {
     let number = |name: &str| Some(raw::find(sent, name).ok()??.number()?.cast_unsigned());
     Summary {
-        id: id_of(sent),
+        id: id_document(sent),
         fingerprint: number(FINGERPRINT).unwrap_or(0),
         length: number(LENGTH).unwrap_or(0),
     }
@@ -120,6 +121,10 @@ pub(super) struct Verdicts {
 }
 
 /// Reads suspects on both sides.
+///
+/// The head is read first, and watches these keys from then on. The source is read next, perhaps at a later position. Once the
+/// head has reached that too, it knows whether an entry in between explains a difference. If the collection is gone on either
+/// side, there are no verdicts.
 pub(super) async fn compare(
     sides: &Sides,
     collection: &ComparedCollection,
@@ -144,7 +149,7 @@ pub(super) async fn compare(
     let backup = backup?;
     let ids = suspects.values().map(|suspect| hex::encode(&suspect.id));
     let Some(answer) = sides
-        .read_source(member, at.ts, collection.read(Wanted::Copies(ids.collect())))
+        .read_source(member, at.ts, collection.read_request(Wanted::Copies(ids.collect())))
         .await?
     else {
         return Ok(verdicts);
@@ -175,6 +180,7 @@ pub(super) async fn compare(
     Ok(verdicts)
 }
 
+/// How the two versions of a document differ, for users; `None` if they count as equal.
 fn difference(collection: &ComparedCollection, backup: Option<&[u8]>, source: Option<&[u8]>) -> Option<&'static str> {
     match (backup, source) {
         (None, None) => None,

@@ -16,7 +16,7 @@ use headwater_protocol::comparison::{ComparedMember, Wanted, is_page_full};
 use tokio::time::Instant;
 
 use super::comparer::CORRECTIONS_WAIT;
-use super::ranges::{ComparedCollection, id_of};
+use super::ranges::{ComparedCollection, id_document};
 use super::sides::{Reach, Sides};
 use super::{FAILURE_PAUSE, FAILURES_MAX};
 
@@ -68,7 +68,7 @@ async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), WorkError> {
 
     let mut next = NextPage::After(None);
     while let NextPage::After(last) = next {
-        let after = last.map(|last| hex::encode(id_of(&last)));
+        let after = last.map(|last| hex::encode(id_document(&last)));
         next = with_retries(async || copy_page(sides, uuid, after.clone()).await).await?;
     }
     Ok(())
@@ -105,7 +105,7 @@ async fn copy_page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -
         tracing::info!(collection = %collection.namespace, "copying a collection that has entered the backup");
     }
 
-    let read = collection.read(Wanted::Page { after, is_capped });
+    let read = collection.read_request(Wanted::Page { after, is_capped });
     let Some(answer) = sides.read_source(ComparedMember::Secondary, at, read).await? else {
         return Ok(NextPage::None);
     };

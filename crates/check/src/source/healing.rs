@@ -33,6 +33,7 @@ use crate::run::Run;
 struct Span {
     after: Option<DocumentKey>,
     until: Option<DocumentKey>,
+    /// How many records the holes had.
     records: u64,
 }
 
@@ -51,6 +52,7 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
     }
 
     all.sort_by(|a, b| a.after.cmp(&b.after));
+    // Where this returns `true`, `next` was merged into the span before it, and is removed.
     all.dedup_by(|next, kept| {
         let has_room = kept.records < limits::COMPARED_RANGE_DOCUMENTS as u64;
         let overlaps = kept.until.is_none() || next.after < kept.until;
@@ -171,6 +173,7 @@ async fn compare_span(comparer: &mut Comparer, compared: &ComparedCollection, sp
     // Forget what earlier spans have left unsettled.
     comparer.sides.take_unsettled();
     let mut from = span.after.as_ref().and_then(|key| compared.bound(key));
+    // Each round opens the ranges at a newer position of the head, and compares at least one.
     loop {
         let uuid = compared.uuid;
         let end = span.until.clone();
@@ -190,14 +193,10 @@ async fn compare_span(comparer: &mut Comparer, compared: &ComparedCollection, sp
         while from.is_none() || opened.elapsed() < POSITION_MAX_AGE {
             let range = ranges.next().await?;
             comparer.compare_range(&ranges, &range).await?;
-            if ranges.has_ended() {
-                // A range leaves its upper bound out.
-                comparer
-                    .settle(
-                        &ranges.collection,
-                        span.until.iter().filter_map(suspect).collect::<Suspects>(),
-                    )
-                    .await?;
+            if ranges.was_last() {
+                // The span includes its upper bound, which a range leaves out. So that document is compared by itself.
+                let last: Suspects = span.until.iter().filter_map(suspect).collect();
+                comparer.settle(&ranges.collection, last).await?;
                 return Ok(!comparer.sides.take_unsettled());
             }
             from = range.bounds.to;
@@ -205,6 +204,7 @@ async fn compare_span(comparer: &mut Comparer, compared: &ComparedCollection, sp
     }
 }
 
+/// A suspect of which only the key is known.
 fn suspect(key: &DocumentKey) -> Option<(DocumentKey, Summary)> {
     let summary = Summary {
         id: loss::id_of(key)?.to_vec(),

@@ -1,4 +1,15 @@
 //! Reads a collection of the head in ranges of `_id` that the source can read too.
+//!
+//! Each side computes a digest of a range, so equal ranges need no transfer of documents. The ranges cover all possible `_id`s,
+//! so a document that only the source has falls into one too:
+//!
+//! ```text
+//! from: None, to: 500      from: 500, to: 900      from: 900, to: None      (`from` is included, `to` is not)
+//! ```
+//!
+//! A range is *full* at [`limits::COMPARED_RANGE_BYTES`] or [`limits::COMPARED_RANGE_DOCUMENTS`]. But it can end only at an `_id`
+//! that both sides sort alike ([`Order`]), so it may grow to the whole collection. Its digest always covers all its documents,
+//! while its list of them stops at the much larger [`limits::COMPARED_RANGE_MAX_DOCUMENTS`].
 
 use std::collections::VecDeque;
 
@@ -65,7 +76,7 @@ impl ComparedCollection {
     }
 
     /// Builds the request to read some of its documents.
-    pub fn read(&self, wanted: Wanted) -> CompareRead {
+    pub fn read_request(&self, wanted: Wanted) -> CompareRead {
         CompareRead::Documents(DocumentsRead {
             db: self.namespace.db.clone(),
             collection: self.uuid,
@@ -107,14 +118,15 @@ pub(super) struct Summary {
     pub length: u64,
 }
 
-/// `{_id: …}` of a document. Every stored document has one.
-pub(super) fn id_of(document: &[u8]) -> Vec<u8> {
+/// The BSON document `{_id: …}` of a document. It is empty if there is no `_id`, but every stored document has one.
+pub(super) fn id_document(document: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let writer = raw::Writer::begin(&mut out);
     let written = raw::id_of(document).map(|id| raw::element(&mut out, id));
-    written
-        .and_then(|()| writer.end(&mut out))
-        .map_or_else(|_| Vec::new(), |()| out)
+    match written.and_then(|()| writer.end(&mut out)) {
+        Ok(()) => out,
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Successive documents of the head.
@@ -141,7 +153,7 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    /// Begins at `from`, which is `{_id: …}` in hexadecimal, or else at the first document.
+    /// Begins at `from`, which is `{_id: …}` in hexadecimal, or at the first document if it is missing or cannot be decoded.
     pub fn open(head: &Head, collection: &Collection, from: Option<String>) -> Result<Ranges, HeadError> {
         let id = from.as_ref().and_then(|id| hex::decode(id).ok());
         let key = id.and_then(|id| DocumentKey::of_document(&id).ok());
@@ -161,7 +173,7 @@ impl Ranges {
     }
 
     /// Whether the range that [`Ranges::next`] has just returned was the last. Meaningless before the first call.
-    pub fn has_ended(&self) -> bool {
+    pub fn was_last(&self) -> bool {
         self.from.is_none()
     }
 
@@ -175,6 +187,7 @@ impl Ranges {
             }
             let is_before_end = |key: &DocumentKey| self.end.as_ref().is_none_or(|end| key < end);
             let Some((_, document, _)) = self.ahead.front().filter(|(key, ..)| is_before_end(key)) else {
+                // No document is left, so this is the last range, and `self.from` stays `None`.
                 range.bounds.to = self.end.as_ref().and_then(|end| self.collection.bound(end));
                 return Ok(range);
             };
@@ -182,7 +195,7 @@ impl Ranges {
             let is_full = range.bytes >= limits::COMPARED_RANGE_BYTES
                 || range.documents.len() >= limits::COMPARED_RANGE_DOCUMENTS;
             if is_full && may_begin_range(self.collection.order, document) {
-                self.from = Some(hex::encode(id_of(document)));
+                self.from = Some(hex::encode(id_document(document)));
                 range.bounds.to.clone_from(&self.from);
                 return Ok(range);
             }
@@ -192,7 +205,7 @@ impl Ranges {
             range.digest.add(fingerprint);
             range.bytes += length;
             if range.documents.len() < limits::COMPARED_RANGE_MAX_DOCUMENTS {
-                let id = id_of(document);
+                let id = id_document(document);
                 range.documents.push(Summary {
                     id,
                     fingerprint,

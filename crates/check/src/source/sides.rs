@@ -1,4 +1,8 @@
 //! The two sides of a comparison: the head, which another actor has, and the source, which the agent reads.
+//!
+//! Both sides move on while they are compared. So a comparison begins a [`Repair`], which *follows* the head: it sees every entry
+//! that the head applies from then on, and collects the corrections. To read the head, a closure is sent to its owner, which runs
+//! it between two slices of oplog once the head has reached the position `at_least`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,9 +22,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// How long the agent may be silent about an order: two of its polls may be lost. One of release 0.1.0 never reports.
-const AGENT_WITHIN: Duration = Duration::from_secs(25);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the head may take. It may have to wait 21 s for an entry of an idle source, and then write an image.
-const HEAD_WITHIN: Duration = Duration::from_secs(60);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the agent has read.
 pub(super) struct SourceAnswer {
@@ -63,6 +67,7 @@ pub struct Reach {
 }
 
 impl Reach {
+    /// Has the owner of the head run `read`, once the head has everything up to `at_least`.
     async fn read<T: Send + 'static>(
         &self,
         set: &ReplicaSetContext,
@@ -86,12 +91,13 @@ pub(super) struct Sides {
     has_unsettled: AtomicBool,
 }
 
+/// Sends a request to the owner of the head, and waits for the answer. An owner that drops the request has interrupted the work.
 async fn await_head<T>(
     set: &ReplicaSetContext,
     request: impl Future<Output = ()>,
     answer: oneshot::Receiver<T>,
 ) -> Result<T, WorkError> {
-    match tokio::time::timeout(HEAD_WITHIN, request.then(|()| answer)).await {
+    match tokio::time::timeout(HEAD_TIMEOUT, request.then(|()| answer)).await {
         Ok(answer) => answer.map_err(|_| interrupted_error()),
         Err(_) => Err(head_timeout_error(set.live_status.undecided_from())),
     }
@@ -220,7 +226,7 @@ impl Sides {
             read,
         };
 
-        match self.reach.source.ask(order, AGENT_WITHIN).await {
+        match self.reach.source.ask(order, AGENT_TIMEOUT).await {
             Some((CompareOutcome::Read { digest, until }, documents)) => {
                 let mut read_until = self.read_until.lock();
                 *read_until = until.max(*read_until);
@@ -251,7 +257,7 @@ fn agent_timeout_error(reported: Option<StreamProblem>) -> WorkError {
         Some(problem) => problem.to_string(),
         None => format!(
             "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
-            AGENT_WITHIN.as_secs()
+            AGENT_TIMEOUT.as_secs()
         ),
     })
 }

@@ -31,6 +31,7 @@ pub struct WrittenCatalog {
     history: FirstStoreHistory,
     /// The last state that needs no further catalog.
     seen: Option<Arc<State>>,
+    /// The last catalog that was written, and when.
     written: Option<(Catalog, Instant)>,
     /// The sealed part of each encrypted deployment, with the pieces in it.
     sealed: BTreeMap<DeploymentName, (Vec<CatalogEntry>, Part)>,
@@ -49,7 +50,8 @@ impl WrittenCatalog {
             // The store may lack the last catalog.
             self.written = None;
             self.seen = None;
-            return self.history.tend(ctx, false).await.map(drop);
+            let precedes_catalog = false;
+            return self.history.tend(ctx, precedes_catalog).await.map(drop);
         }
 
         let due = self.due(&state);
