@@ -44,6 +44,7 @@ fn set_to_ask(state: &State, name: &DeploymentName, server: &Server) -> Option<R
             if !server.is_router {
                 return None;
             }
+            // `false` sorts first, so the config servers are chosen only if there is no shard.
             let members = deployment.sharding.as_ref()?.present();
             members.min_by_key(|(_, member)| member.role == Role::ConfigServers)?.0
         }
@@ -75,6 +76,7 @@ impl SourceIdentity {
                 is_known,
                 only_secondary,
             } = search.ok()?;
+            // `is_known` is `None` if the agent cannot tell.
             if is_known? {
                 return Some(true);
             }
@@ -103,6 +105,7 @@ impl SourceIdentity {
 
         let asked = &candidates[..candidates.len().min(limits::SOURCES_ASKED_MAX)];
         let mut answers = join_all(asked.iter().map(|set| self.is_source(set, target, server))).await;
+        // The candidates beyond the limit count as undecided.
         answers.resize(candidates.len(), None);
 
         let with_answer = |wanted: Option<bool>| {

@@ -235,6 +235,7 @@ async fn connect_live(
     match tokio::time::timeout(LAST_SEEN_AFTER, &mut by_uri).await {
         Ok(Ok(live)) => Ok(live),
         Ok(Err(error)) => by_members().await.or(Err(error)),
+        // The connection string is slow, so both ways race. Only its own error is reported.
         Err(_) => tokio::select! {
             biased;
             live = by_uri => live,

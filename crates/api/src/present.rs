@@ -1,5 +1,9 @@
 //! Decides what "now" means, for a snapshot on demand, `latest` and a hold: everything that a majority of the source had
 //! confirmed when the request came. An answer that may have less says how old it is, and why.
+//!
+//! The owner of each replica set has its agent ask the source for that position, `confirmed`, and waits until `stored`, the end
+//! of the stored oplog, reaches it. If shard A confirms 100 and the idle shard B ends at 90, the present of the cluster is 100,
+//! so B is asked again with `at_least` 100. An `at_least` of `Ts::ZERO` asks for nothing beyond the confirmed writes.
 
 use std::sync::Arc;
 use std::time::Duration;

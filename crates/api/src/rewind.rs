@@ -94,6 +94,7 @@ impl Past {
                 rewind.plan(&reading.scratch).await?,
             ))
         });
+        // The rewind takes back the changes between `since`, the wanted point in time, and `until`, the present.
         let (since, until, remarks, (mut view, writes)) = Box::pin(planned).await?;
         view.server = Some(server);
 

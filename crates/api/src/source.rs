@@ -111,6 +111,7 @@ impl Deployments {
         let tips = sets.iter().zip(&positions);
         let tips = tips.filter_map(|(set, position)| Some((set.set().to_owned(), position.tip?)));
         let mut members: BTreeMap<String, Optime> = tips.collect();
+        // The agent looks for the last stored entries at the source: `after` for a replica set, and `members` for a cluster.
         let stored = if known.sharding.is_none() { sets.last() } else { None };
         let after = stored.and_then(|set| members.remove(set.set()));
 
@@ -189,7 +190,7 @@ impl SourceChange<'_> {
             return accept_untried(reason.to_owned());
         };
 
-        let is_lost = match &tried.fault {
+        let is_oplog_lost = match &tried.fault {
             None => false,
             Some(StreamProblem::OplogLost { detail }) if !new_source => {
                 return Err(self.rejection(&format!(
@@ -231,13 +232,16 @@ impl SourceChange<'_> {
             _ => {}
         }
 
-        let renamed = self.stored.zip(tried.set).filter(|(stored, set)| stored.set() != set);
+        let mut stored_as = BTreeMap::new();
+        if let Some(stored) = self.stored
+            && let Some(found_name) = tried.set
+            && stored.set() != found_name.as_str()
+        {
+            stored_as.insert(found_name, stored.set().to_owned());
+        }
         Ok(Decision {
-            stored_as: renamed
-                .map(|(stored, set)| (set, stored.set().to_owned()))
-                .into_iter()
-                .collect(),
-            resync: is_lost || new_source,
+            stored_as,
+            resync: is_oplog_lost || new_source,
             untried: None,
         })
     }

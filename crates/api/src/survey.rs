@@ -2,6 +2,17 @@
 //!
 //! Spans are measured by monotonic time, so a wrong clock makes no figure wrong. After a restart of a daemon, the open
 //! alerts show what holds until an agent reports.
+//!
+//! A *survey* asks once for every replica set; status pages and alerts are both made from one. The status of a replica set is as
+//! full as its owner and its store allow:
+//!
+//! | function | used | has |
+//! |---|---|---|
+//! | `plain_status` | by the other two | the control state, and the range of the oplog |
+//! | `unopened_status` | if the owner or its store does not answer | also the problems that are known without them |
+//! | `opened_status` | on the owner | also the agent's report, the head and the actors |
+//!
+//! A *condition* is a [`Problem`]; in a view, it is one of the `troubles`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -258,6 +269,7 @@ impl StatusViews {
         });
 
         let replica_sets = survey.into_statuses(self, &state);
+        // Both lists come from maps, and so are sorted by deployment.
         for sets in replica_sets.chunk_by(|a, b| a.name.deployment() == b.name.deployment()) {
             let name = sets[0].name.deployment();
             if let Ok(index) = deployments.binary_search_by(|deployment| deployment.name.cmp(name)) {
@@ -351,13 +363,13 @@ impl StatusViews {
             .deployments
             .get(id.deployment())
             .is_none_or(|deployment| !deployment.active);
-        let stopped = match (has_left, is_stopped) {
-            (true, _) => {
-                let reason = "the shard left its cluster; its snapshots stay".to_owned();
-                Some(Problem::new(BackupState::Stopped, None, reason))
-            }
-            (false, true) => Some(alerts::stopped(state, id.deployment())),
-            (false, false) => None,
+        let stopped = if has_left {
+            let reason = "the shard left its cluster; its snapshots stay".to_owned();
+            Some(Problem::new(BackupState::Stopped, None, reason))
+        } else if is_stopped {
+            Some(alerts::stopped(state, id.deployment()))
+        } else {
+            None
         };
 
         let disagreements = history::problems(state);
@@ -422,6 +434,7 @@ impl StatusViews {
     /// The status of a replica set that this node owns. It may have to open the stores first, so it is answered without them
     /// once they are known to be in trouble.
     pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
+        // `None` unless this node is the owner, and knows of a problem with the store.
         let without_store = || {
             let state = self.ctx.control.state();
             let problems = self.store.problems();
@@ -483,6 +496,8 @@ impl StatusViews {
             .map(|known| (known.request.host.clone(), known.request.version.clone()));
         let (host, version) = known.unwrap_or_default();
 
+        // The open alerts stand in until an agent has reported, and while a gap to the source's majority may be an old one.
+        let is_report_conclusive = report.received.is_some() && report.gap_since.is_none();
         let of_store = self.store_problems_of(id, record.phase, oplog_range.is_some());
         let inputs = HealthInputs {
             now: Instant::now(),
@@ -495,9 +510,10 @@ impl StatusViews {
             host: &host,
             of_store,
             trouble: owned.problem(),
-            open: match report.received {
-                Some(_) if report.gap_since.is_none() => Vec::new(),
-                _ => alerts::open_problems(&state, &id.to_string()),
+            open: if is_report_conclusive {
+                Vec::new()
+            } else {
+                alerts::open_problems(&state, &id.to_string())
             },
             behind_s: batching::behind_s(&self.ctx.tuning),
         };

@@ -1,5 +1,12 @@
 //! Takes back selected changes at the source. An undo checks that the server is the source and that the backup has caught up,
 //! makes its plan, records the run in the audit log, and only then writes.
+//!
+//! A *run* is one execution that writes, as the audit log records it. No lock keeps two runs apart, so `run_undo` reads the
+//! recorded runs three times, and the order matters:
+//!
+//! 1. Before the backup catches up. The plan sees all writes of the runs that have ended by then, so they are no *rivals*.
+//! 2. After that wait, so that the plan knows every run whose writes it may meet in the oplog.
+//! 3. While it writes, after its own run is recorded, to notice a rival that has begun meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +43,7 @@ struct CheckedUndo {
 }
 
 impl Past {
-    /// Plans an undo, and carries it out unless it is a dry run.
+    /// Plans an undo, and carries it out unless it is a dry run. Returns the lines of the answer as a stream of bytes.
     pub async fn undo(
         self: &Arc<Self>,
         name: &DeploymentName,
@@ -55,7 +62,9 @@ impl Past {
 
         let past = self.clone();
         let name = name.clone();
-        answer(&self.past_reads, subject, None, &options, |reading, out| async move {
+        // The answer needs no warning that the backup is behind its source: `run_undo` fails in that case.
+        let behind = None;
+        answer(&self.past_reads, subject, behind, &options, |reading, out| async move {
             past.run_undo(&name, CheckedUndo { request, intent, since }, author, &reading, &out)
                 .await
         })
@@ -76,6 +85,7 @@ impl Past {
             return Ok(Some(At::Position(since.into())));
         }
 
+        // All writes of a run come after `planned`, the position at which its plan ended.
         let runs = self.runs(name);
         let begins = selector.written_by.iter().map(|id| {
             let begin = runs.iter().find_map(|(run, _)| (run.id == *id).then_some(run.planned));
@@ -90,6 +100,7 @@ impl Past {
         Ok(begins.first().map(|begin| At::Position((*begin).into())))
     }
 
+    /// Does the work of [`Past::undo`], and reports it to `out`.
     async fn run_undo(
         &self,
         name: &DeploymentName,
@@ -114,12 +125,15 @@ impl Past {
             .collect();
 
         // Both steps wait for the agent, so they run at the same time.
-        let server = self
+        let identifying = self
             .identity
             .require_source(name, &live, request.allow_other_server, out);
-        let present = self.present.present(name, None, Patience::Long);
-        let (server, present) = try_join(server, present.map(Ok)).await?;
-        let reading = reading.of(self.subject(name, &request.options).await?);
+        let catching_up = self.present.present(name, None, Patience::Long);
+        let (server, present) = try_join(identifying, catching_up.map(Ok)).await?;
+
+        // The backup has grown during the wait, so look it up again.
+        let subject = self.subject(name, &request.options).await?;
+        let reading = reading.of(subject);
         if let Some(behind) = present.behind(reading.subject.latest().await?) {
             let message = format!(
                 "an undo needs the source's last writes in the backup: {}",
@@ -172,12 +186,14 @@ impl Past {
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
             .await?;
 
-        // An undo counts rejected writes among its conflicts.
-        running.finish(false).await;
+        // Rejected writes do not fail an undo, which counts them among its conflicts.
+        let has_failed = false;
+        running.finish(has_failed).await;
         Ok(())
     }
 }
 
+/// The outcome of a run for the audit log. `view.write` is the number of planned writes.
 fn summary(view: &UndoView) -> String {
     let conflicts = view.conflicts + view.definition_conflicts;
     let names = view.namespaces.join(", ");

@@ -157,6 +157,7 @@ impl ProbedStore {
         match *self.finding.lock() {
             Finding::Unknown => StoreSafety::Unknown,
             Finding::Sound => StoreSafety::Safe,
+            // The user has accepted the fault in the store's URI, which is safe while only one daemon writes.
             Finding::Broken(_) if has_one_writer && self.uri.conditions() == Conditions::Warn => StoreSafety::Safe,
             Finding::Broken(fault) => StoreSafety::Unsafe(format!("{fault}: {}", fault.fix())),
         }

@@ -1,4 +1,7 @@
 //! The agents that this node has heard from, and the connection strings that they try for it.
+//!
+//! An agent's *scope* is the set of deployments that its key covers; an empty one covers all. The agent with the *lease* of a
+//! deployment streams it. In a *trial*, an agent tests a connection string. All of this but the leases is in memory only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -98,6 +101,7 @@ impl KnownAgents {
     }
 
     /// Why agents cannot open a stream, by deployment, as the leader knows it. Deployments that it cannot judge yet are left out.
+    /// An empty list means that nothing is wrong. `leads_for` is how long this node has been the leader.
     pub fn unopened(
         &self,
         state: &State,
@@ -129,10 +133,12 @@ impl KnownAgents {
 
             let is_taken_up = state.leases.get(name).is_some_and(|lease| is_heard(&lease.agent));
             let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
-            match (is_taken_up || is_new, has_led_long_enough) {
-                (true, _) => Some((name, Vec::new())),
-                (false, true) => Some((name, vec![self.no_agent(name, deployment.created_ms)])),
-                (false, false) => None,
+            if is_taken_up || is_new {
+                Some((name, Vec::new()))
+            } else if has_led_long_enough {
+                Some((name, vec![self.no_agent(name, deployment.created_ms)]))
+            } else {
+                None
             }
         });
         decided.map(|(name, problems)| (name.clone(), problems)).collect()

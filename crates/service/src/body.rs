@@ -1,5 +1,14 @@
 //! Reads whole bodies, with a limit and two deadlines: a client must neither fill the memory nor occupy a connection by sending
 //! slowly.
+//!
+//! There are three kinds of bodies:
+//!
+//! - [`frame`] reads backup data from an agent. It reserves memory before it reads, and then waits for a turn to be processed.
+//!   Oplog and documents have separate memory, and some turns are for the oplog only ([`FrameBudget`]).
+//! - [`call`] reads a call of another daemon, within the memory of [`BodyBudget`].
+//! - [`json`] reads any other request. Those are small, and need no budget.
+//!
+//! Waiting for a budget fails only if its semaphore is closed. The client then gets `still_starting`, so that it tries again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +43,9 @@ const FRAMES_FOR_OPLOG: usize = 4;
 
 /// Limits the frames in memory; shared by all workers of a process.
 pub(crate) struct FrameBudget {
+    /// The turns to be processed. Every frame takes one.
     all: Arc<Semaphore>,
+    /// A frame of documents takes one of these first. There are fewer of them, which leaves turns for the oplog.
     documents: Arc<Semaphore>,
     /// The bytes of oplog frames, by deployment. They are reserved before a body is read.
     oplog_bytes: Shares,
@@ -42,8 +53,17 @@ pub(crate) struct FrameBudget {
     document_bytes: Shares,
 }
 
-/// The permits of one frame: that of `documents`, which an oplog frame does not need, and that of `all`.
-type FramePermits = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
+/// The turn of one frame to be processed.
+pub(crate) struct FramePermits {
+    /// `None` for a frame of oplog.
+    _of_documents: Option<OwnedSemaphorePermit>,
+    _of_all: OwnedSemaphorePermit,
+}
+
+/// Whether a frame that is sent to this path contains oplog. All others count as documents.
+fn is_oplog_path(path: &str) -> bool {
+    path.ends_with("/oplog")
+}
 
 impl Default for FrameBudget {
     fn default() -> Self {
@@ -60,12 +80,16 @@ impl Default for FrameBudget {
 impl FrameBudget {
     /// Waits until a frame for this path may be processed.
     async fn acquire(&self, path: &str) -> Result<FramePermits, AcquireError> {
-        let of_documents = if path.ends_with("/oplog") {
+        let of_documents = if is_oplog_path(path) {
             None
         } else {
             Some(self.documents.clone().acquire_owned().await?)
         };
-        Ok((of_documents, self.all.clone().acquire_owned().await?))
+        let of_all = self.all.clone().acquire_owned().await?;
+        Ok(FramePermits {
+            _of_documents: of_documents,
+            _of_all: of_all,
+        })
     }
 }
 
@@ -81,7 +105,7 @@ pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<Fr
     check_length(declared, limits::FRAME_MAX_BYTES)?;
 
     let budget = app_data::<FrameBudget>(req)?;
-    let memory = if req.path().ends_with("/oplog") {
+    let memory = if is_oplog_path(req.path()) {
         &budget.oplog_bytes
     } else {
         &budget.document_bytes
@@ -125,7 +149,7 @@ pub(crate) async fn call(
     let max_bytes = declared.map_or(limit, |len| len as usize);
     let reading = async {
         let permit = budget.reserve(from, max_bytes).await?;
-        let bytes = collect(payload, declared, max_bytes).await?;
+        let bytes = read_pieces(payload, declared, max_bytes).await?;
         Ok(CallBody { bytes, permit })
     };
     timeout(CALL_DEADLINE, reading)
@@ -145,8 +169,10 @@ pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::P
         && let Ok(mut value) = serde_json::from_slice(&bytes)
     {
         // Agents relay what their sources say, which must never stop a backup.
-        if !req.path().starts_with("/agent/") {
-            secrets::reject_in_json(&value, "")?;
+        let is_from_agent = req.path().starts_with("/agent/");
+        if !is_from_agent {
+            let root_path = "";
+            secrets::reject_in_json(&value, root_path)?;
         } else if secrets::remove_from_json(&mut value) > 0 {
             return serde_json::from_value(value).map_err(|error| ApiError::malformed(&error));
         }
@@ -168,17 +194,19 @@ fn check_length(declared: Option<u64>, limit: usize) -> Result<(), ApiError> {
     }
 }
 
+/// Reads a body of at most `limit` bytes within [`WHOLE_DEADLINE`]. `declared` is the length in its header, which may be false.
 async fn read<S>(pieces: S, declared: Option<u64>, limit: usize) -> Result<Bytes, ApiError>
 where
     S: Stream<Item = Result<Bytes, PayloadError>> + Unpin,
 {
     check_length(declared, limit)?;
-    timeout(WHOLE_DEADLINE, collect(pieces, declared, limit))
+    timeout(WHOLE_DEADLINE, read_pieces(pieces, declared, limit))
         .await
         .map_err(|_| ApiError::too_slow())?
 }
 
-async fn collect<S>(mut pieces: S, declared: Option<u64>, limit: usize) -> Result<Bytes, ApiError>
+/// Reads a body with a deadline for each piece. The caller checks `declared`, and sets the deadline for the whole.
+async fn read_pieces<S>(mut pieces: S, declared: Option<u64>, limit: usize) -> Result<Bytes, ApiError>
 where
     S: Stream<Item = Result<Bytes, PayloadError>> + Unpin,
 {

@@ -1,4 +1,7 @@
 //! The leader's check of the first store: it writes the markers, and records and ends disagreements.
+//!
+//! A disagreement ends by itself when a check finds no difference any more, or when a user *reclaims* the store, which accepts it
+//! as it is. Until then, neither markers nor catalogs are written. The header of `history.rs` explains markers.
 
 use headwater_cluster::State;
 use headwater_cluster::history::{DisagreementKind, EPOCH_GAP, StoreName};
@@ -34,6 +37,7 @@ impl Default for FirstStoreHistory {
     }
 }
 
+/// The only field of a catalog that is needed here.
 #[derive(Deserialize)]
 struct CatalogEpoch {
     last_epoch: Epoch,
@@ -84,20 +88,23 @@ impl FirstStoreHistory {
         }
 
         let finding = self.marking.check(ctx, objects).await?;
-        let known = state.history.disagreement(&StoreName::First).map(|known| known.kind);
-        match (finding.difference, known) {
+        let recorded = state
+            .history
+            .disagreement(&StoreName::First)
+            .map(|recorded| recorded.kind);
+        match (finding.difference, recorded) {
             // Without markers, the proof was a catalog with an index beyond the Raft log. The log may merely have grown past it
             // since.
             (None, Some(DisagreementKind::StoreAhead)) if finding.markers.is_empty() => return Ok(false),
             (None, _) => {}
             // The recorded other writer explains why the store is ahead.
             (Some(DisagreementKind::StoreAhead), Some(DisagreementKind::OtherWriter)) => return Ok(false),
-            (Some(kind), _) if Some(kind) == known => return Ok(false),
+            (Some(kind), _) if Some(kind) == recorded => return Ok(false),
             (Some(kind), _) => return self.dispute(ctx, kind).await.map(|()| false),
         }
 
         self.marking.settle(ctx).await?;
-        if known.is_some() {
+        if recorded.is_some() {
             // The control state may name backups that this store never had.
             ask_checks(ctx, CheckKind::Structure).await;
             // Owners that were running have continued the oplog after slices that are gone. Only reading it shows that.

@@ -20,10 +20,13 @@ const MARKER_GAP: u64 = 1000;
 /// Writes the markers of one store, for one leader.
 pub struct Marking {
     store: StoreName,
-    /// The token of a marker that is not confirmed yet. A full store gets the same one again, which needs no command.
+    /// The token of a marker that is not confirmed yet. If its write fails, as in a full store, the next attempt uses the same
+    /// token, and so need not issue another marker.
     pending: Option<u64>,
+    /// When the last marker was written; `None` makes one due.
     last_write: Option<Instant>,
     last_knock_check: Option<Instant>,
+    /// The contents of the last knock that was seen, so that each is answered once.
     answered_knock: Option<Bytes>,
 }
 
@@ -73,7 +76,7 @@ impl Marking {
         Ok(self.last_write.is_none_or(|at| at.elapsed() >= interval))
     }
 
-    /// Compares the store with the control state. A difference in the result is proven.
+    /// Compares the store with the control state. A difference is checked again with a state that is known to be current.
     pub async fn check(&self, ctx: &NodeContext, objects: &dyn Objects) -> Result<Finding, StoreError> {
         let finding = compare(ctx, objects, &self.store).await?;
         if finding.difference.is_none() || !ctx.control.state().has(Feature::HistoryMarkers) {
@@ -156,7 +159,7 @@ impl Marking {
         }
     }
 
-    /// Takes the store as it is.
+    /// Accepts the store as it is, with whatever another history has written. New markers begin well above those in it.
     pub async fn accept(
         &mut self,
         ctx: &NodeContext,
