@@ -31,6 +31,23 @@ pub fn key_start(key: &[u8]) -> u128 {
     }
 }
 
+/// A key in a heap. It has the order of its bytes, but most comparisons are decided by its [`key_start`], without a call of
+/// `memcmp`. A merge of random ids compares each key about ten times.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct HeapKey<K> {
+    start: u128,
+    /// The whole key.
+    pub bytes: K,
+}
+
+impl<K: AsRef<[u8]>> HeapKey<K> {
+    /// Wraps a key.
+    pub fn new(bytes: K) -> Self {
+        let start = key_start(bytes.as_ref());
+        HeapKey { start, bytes }
+    }
+}
+
 /// Where a document or a key is in its buffer.
 pub type Span = Range<u32>;
 
@@ -254,7 +271,10 @@ fn sort_index(index: Vec<IndexEntry>, keys: &[u8]) -> Vec<IndexEntry> {
 /// Merges sorted pieces into runs. Pieces mostly overlap at their ends only, so a run is found by bisection.
 fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
     // The least key comes first, and of equal ones that of the latest piece.
-    let head = |piece_index: usize, at: usize| (Reverse(pieces[piece_index].1.piece.key(at)), piece_index, at);
+    let head = |piece_index: usize, at: usize| {
+        let key = HeapKey::new(pieces[piece_index].1.piece.key(at));
+        (Reverse(key), piece_index, at)
+    };
     let firsts = pieces
         .iter()
         .enumerate()
@@ -267,13 +287,13 @@ fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
         let PieceRange { piece, remaining } = &pieces[piece_index].1;
         // The run ends before the least key of any other piece.
         let end = match heads.peek() {
-            Some((Reverse(other), ..)) if at + 1 < remaining.end && piece.key(at + 1) >= *other => at + 1,
-            Some((Reverse(other), ..)) => piece.end_of(at + 1..remaining.end, |key| key < *other),
+            Some((Reverse(other), ..)) if at + 1 < remaining.end && HeapKey::new(piece.key(at + 1)) >= *other => at + 1,
+            Some((Reverse(other), ..)) => piece.end_of(at + 1..remaining.end, |key| key < other.bytes),
             None => remaining.end,
         };
 
         // If the previous run ended with this key, it came from a later piece, and this older document is skipped.
-        let start = at + usize::from(last_key == Some(key));
+        let start = at + usize::from(last_key == Some(key.bytes));
         runs.push((piece_index, start..end));
         last_key = Some(piece.key(end - 1));
         if end < remaining.end {

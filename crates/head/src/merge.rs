@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
+use headwater_block::sort::HeapKey;
 
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Hole, Position};
@@ -63,7 +64,7 @@ pub struct Merge<M> {
     /// The run that is being read, and the key below which no other run has any; no key if the others have ended.
     leading: Option<(usize, Option<Bytes>)>,
     /// The other runs with their next keys, if there are many; else empty.
-    others: BinaryHeap<Reverse<(Bytes, usize)>>,
+    others: BinaryHeap<Reverse<(HeapKey<Bytes>, usize)>>,
     /// The subtree that could not be opened.
     hole: Option<Hole>,
 }
@@ -212,7 +213,7 @@ impl<M> Merge<M> {
                         // None of them is at a subtree, or that would have been opened.
                         let others = self.runs.iter().enumerate().filter(|(index, _)| *index != run);
                         self.others = others
-                            .filter_map(|(index, other)| Some(Reverse((other.owned_bound()?, index))))
+                            .filter_map(|(index, other)| Some(Reverse((HeapKey::new(other.owned_bound()?), index))))
                             .collect();
                     }
                 }
@@ -224,10 +225,10 @@ impl<M> Merge<M> {
     /// Which of the others leads once `run` has reached its limit; `None` if several runs are at the least key.
     fn next_leader(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
         // `run` joins the heap in place of the least run there, whose limit is then the new top.
-        let waiting = Reverse((self.runs[run].owned_bound()?, run));
+        let waiting = Reverse((HeapKey::new(self.runs[run].owned_bound()?), run));
         let Reverse((key, next)) = std::mem::replace(&mut *self.others.peek_mut()?, waiting);
         let Reverse((limit, _)) = self.others.peek()?;
-        (key < *limit).then(|| (next, Some(limit.clone())))
+        (key < *limit).then(|| (next, Some(limit.bytes.clone())))
     }
 
     /// Looks at every run, to find the next leader or what must happen before one is known.
