@@ -28,6 +28,7 @@ jobs:
           - undo
           - reading
           - failover
+          - restore
           - follow
           - stores
           - other

@@ -22,9 +22,18 @@ const SWARM: Options = Options {
 };
 
 /// The seeds that every change must pass.
-const EVERY_CHANGE: std::ops::Range<u64> = 0..20;
+const EVERY_CHANGE: std::ops::Range<u64> = 0..10;
 /// These and a few drills must reach every mark.
 const STANDARD: std::ops::Range<u64> = 0..200;
+
+/// The seeds of a short drill. Each takes some seconds of a core, so the gate has fewer than the long run.
+fn drill_seeds() -> std::ops::Range<u64> {
+    if std::env::var_os("HEADWATER_LONG").is_some() {
+        0..8
+    } else {
+        0..3
+    }
+}
 
 /// Maps the items on all cores, at the lowest priority, so that tests with real servers can run meanwhile. The results have
 /// no order.
@@ -243,7 +252,7 @@ fn a_world_without_faults_is_clean() {
         mode: Mode::Lite,
         ..SWARM
     };
-    none_failed(&all(0..8, lite));
+    none_failed(&all(drill_seeds(), lite));
 }
 
 #[test]
@@ -263,7 +272,7 @@ fn a_source_that_differs_from_its_oplog_is_found_and_repaired() {
         drill: Some(Drill::Divergence),
         ..SWARM
     };
-    none_failed(&all(0..8, drill));
+    none_failed(&all(drill_seeds(), drill));
 }
 
 #[test]
@@ -272,7 +281,7 @@ fn a_store_that_hangs_fails_an_fsync_or_loses_a_block_shows_it_and_the_backup_re
         drill: Some(Drill::Store),
         ..SWARM
     };
-    none_failed(&all(0..8, drill));
+    none_failed(&all(drill_seeds(), drill));
 }
 
 #[test]

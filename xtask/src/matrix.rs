@@ -22,7 +22,7 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 17] = [
+const PARTS: [(&str, Work); 18] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds", Work::Other(fresh_seeds)),
@@ -38,7 +38,8 @@ const PARTS: [(&str, Work); 17] = [
     ("sharding", Work::Ignored("test(/^(sharding|versions)::/)")),
     ("undo", Work::Ignored("test(/^(past::)?undo::/)")),
     ("reading", Work::Ignored("test(/^(dbpath|query_language|reading)::/)")),
-    ("failover", Work::Ignored("test(/^(backup|failover)::/)")),
+    ("failover", Work::Ignored("test(/^(backup|failover|recovery)::/)")),
+    ("restore", Work::Ignored("test(/^restore::/)")),
     ("follow", Work::Ignored("test(/^follow::/)")),
     ("stores", Work::Ignored("test(/^(integrity|protection|stores)::/)")),
     ("other", Work::Ignored("all()")),

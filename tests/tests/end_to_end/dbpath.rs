@@ -2,9 +2,10 @@
 
 /// Runs a test with the release 8.0 as its argument, and in `--matrix` with the others.
 macro_rules! on_every_release {
-    ($test:ident) => {
+    ($(#[$on_8_0:meta])* $test:ident) => {
         mod $test {
             #[tokio::test(flavor = "multi_thread")]
+            $(#[$on_8_0])*
             async fn on_8_0() -> anyhow::Result<()> {
                 super::$test("8.0").await
             }

@@ -72,6 +72,7 @@ async fn equals_the_source(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; the gate has shorter recoveries"]
 async fn three_daemons_are_lost_with_all_their_disks_and_everything_goes_on_from_the_store() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

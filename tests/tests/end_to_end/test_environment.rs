@@ -6,6 +6,7 @@ use headwater_tests::sharded::{Cluster, Shared};
 use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, Workload, WorkloadSpec, contents, replay};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the gate compares restores with this model"]
 async fn replaying_to_the_end_gives_what_the_live_server_holds() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 const MIB: usize = 1 << 20;
 
-/// Number of collections: ten thousand in the long run (`HEADWATER_LONG=1`), otherwise a tenth of that.
+/// Number of collections: ten thousand in the long run (`HEADWATER_LONG=1`), otherwise as many as take a minute.
 fn many() -> usize {
     if std::env::var_os("HEADWATER_LONG").is_some() {
         10_000
     } else {
-        1000
+        300
     }
 }
 

@@ -53,7 +53,11 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Resul
     );
     headwater.json(&Vec::from_iter(restore.split(' '))).await?;
     compare(source.client(), target.client(), "the end").await?;
-    instants_come_back(&env, &headwater, &source, &mut random, if mishaps { 4 } else { 10 }).await
+
+    // Each point in time needs two new servers.
+    let is_long = std::env::var_os("HEADWATER_LONG").is_some();
+    let points_in_time = if is_long { 10 } else { 4 };
+    instants_come_back(&env, &headwater, &source, &mut random, points_in_time).await
 }
 
 async fn mishap(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {

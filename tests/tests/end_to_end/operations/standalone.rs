@@ -107,6 +107,7 @@ pub async fn continues(headwater: &Headwater, server: &Mongod) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes; the gate protects a converted server"]
 async fn the_printed_conversion_works_and_so_does_the_fix_for_a_new_address() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut server = with_root_password(&env).await?;

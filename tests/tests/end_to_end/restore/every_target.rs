@@ -277,4 +277,7 @@ async fn a_sharded_cluster_is_equal_at_every_kind_of_target(release: &str) -> Re
     drop(new);
     backup.goes_to_every_single_server().await
 }
-on_every_release!(a_sharded_cluster_is_equal_at_every_kind_of_target);
+on_every_release!(
+    #[ignore = "takes four minutes; the gate does the same with a replica set"]
+    a_sharded_cluster_is_equal_at_every_kind_of_target
+);

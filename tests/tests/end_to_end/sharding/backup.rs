@@ -157,6 +157,7 @@ async fn members_are_checked_by_hand(headwater: &Headwater) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes; the gate restores a busy cluster under kills"]
 async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let cluster = Cluster::start(&env, 2).await?;

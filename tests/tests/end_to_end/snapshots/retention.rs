@@ -131,6 +131,7 @@ async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Resu
 
 /// Expired snapshots are removed automatically. Those that a user keeps stay, and so does the last undamaged one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for two minutes; the gate simulates a month of retention"]
 async fn a_snapshot_goes_when_its_time_is_over_unless_it_is_kept() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut random = StdRng::seed_from_u64(5);

@@ -249,6 +249,7 @@ async fn two_stores_behind_one_conform() -> Result<()> {
 /// acknowledged must be there, complete and only once.
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::disallowed_methods, reason = "writers run beside one another")]
+#[ignore = "takes a minute; the gate tests this store without elections"]
 async fn a_mongodb_store_works_through_elections_of_its_set() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let set = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
