@@ -1,6 +1,5 @@
 //! An initial sync against `mongodump | zstd` of the same data.
 
-use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -161,13 +160,13 @@ pub async fn sync_by(headwater: &mut Headwater, source: &ReplicaSet, uri: &str) 
     Ok((first, cost))
 }
 
-/// The sum of the hashes of documents, which does not depend on their order.
+/// The sum of the checksums of documents, which does not depend on their order.
 fn content(mut documents: &[u8]) -> Result<u128> {
     let mut sum = 0;
     while !documents.is_empty() {
-        let (mut hasher, (document, rest)) = (DefaultHasher::new(), split_document(documents)?);
-        hasher.write(document);
-        (sum, documents) = (sum + u128::from(hasher.finish()), rest);
+        let (document, rest) = split_document(documents)?;
+        sum += u128::from(headwater_block::leaves::checksum(document));
+        documents = rest;
     }
     Ok(sum)
 }
