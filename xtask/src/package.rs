@@ -190,3 +190,16 @@ fn rpm(build: &Build) -> Result<()> {
     )
     .map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_shipped_program_optimises_every_crate() {
+        let manifest = include_str!("../../Cargo.toml");
+        let (others, shipped) = manifest.split_once("[profile.dist.package]").unwrap();
+
+        for name in others.lines().filter_map(|line| line.strip_suffix(".opt-level = 0")) {
+            assert!(shipped.contains(&format!("\n{name}.opt-level = 3")), "{name}");
+        }
+    }
+}
