@@ -25,7 +25,7 @@ use headwater_oplog::raw;
 use headwater_oplog::record::Record;
 use headwater_protocol::agent::CollectionMeta;
 
-use crate::compact::Surveyed;
+use crate::compact::CompactionMemo;
 use crate::live::is_users;
 use crate::memtable::Table;
 use crate::tree::Root;
@@ -74,7 +74,7 @@ pub struct Collection {
     /// show which documents the source had silently evicted before; see [`crate::Head::trim_capped`].
     pub(crate) untrimmed_states: Vec<Collection>,
     /// What the last compaction found, so that the next does not repeat its work.
-    pub(crate) surveyed: Surveyed,
+    pub(crate) compaction_memo: CompactionMemo,
     /// How many layers it had when it was opened or last cleared.
     pub(crate) inherited: usize,
     /// Lost subtrees that scans and lookups treat as empty, while a repair reads their ranges from the source again. If an update
@@ -211,7 +211,7 @@ impl Collection {
             generation,
             untrimmed_states: Vec::new(),
             lost_subtrees: None,
-            surveyed: Surveyed::default(),
+            compaction_memo: CompactionMemo::default(),
         }
     }
 
@@ -361,7 +361,7 @@ impl Collection {
         self.tally = self.tally.map(|_| Tally::default());
         self.estimated_documents = 0;
         self.generation = generation;
-        self.surveyed = Surveyed::default();
+        self.compaction_memo = CompactionMemo::default();
         self.inherited = 0;
     }
 

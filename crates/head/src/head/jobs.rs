@@ -15,7 +15,7 @@ use std::sync::Arc;
 use headwater_model::{Incarnation, ReplicaSetId};
 
 use super::Head;
-use crate::collection::{Collection, Definition, stack_is_settled};
+use crate::collection::{Collection, Definition};
 use crate::compact::{CompactionJob, CompactionResult, MissingDocument};
 use crate::error::HeadError;
 use crate::flush::{FlushJob, FlushResult, FrozenTable};
@@ -99,65 +99,29 @@ impl Head {
     /// Replaces layers by the result of a compaction; layers flushed in the meantime stay on top. Returns the missing
     /// documents that it found; none if the result no longer fits and is dropped.
     pub fn finish_compaction(&mut self, done: CompactionResult) -> Vec<MissingDocument> {
-        let CompactionResult {
-            collection,
-            generation,
-            before,
-            has_bottom,
-            rests_on,
-            after,
-            costly_bytes,
-            is_stuck,
-            missing,
-        } = done;
         let Some(collection) = self
             .collections
-            .get_mut(&collection)
-            .filter(|collection| collection.generation == generation)
+            .get_mut(&done.collection)
+            .filter(|collection| collection.generation == done.generation)
         else {
             return Vec::new();
         };
-
-        // The result fits only if the layers that it replaces are still in the stack.
-        let found = if has_bottom {
-            collection.layers.starts_with(&before).then_some(0)
-        } else if let Some(below) = rests_on {
-            let above = collection.layers.strip_prefix(below.as_slice());
-            above
-                .is_some_and(|above| above.starts_with(&before))
-                .then_some(below.len())
-        } else {
-            // Another job may have merged layers below these. Where equal layers repeat, either match gives the same documents.
-            collection
-                .layers
-                .windows(before.len())
-                .rposition(|layers| layers == before)
-        };
-        // Layers that were merged as changes must not replace the bottom.
-        let Some(at) = found.filter(|at| has_bottom || *at > 0) else {
+        let Some(at) = done.position_in(&collection.layers) else {
             return Vec::new();
         };
 
-        // Remember what the job has found, so that the next plan does not repeat it in vain. `Surveyed` explains the fields.
-        let surveyed = &mut collection.surveyed;
-        surveyed.costly_bytes = costly_bytes.unwrap_or(surveyed.costly_bytes);
-        if is_stuck {
-            surveyed.stuck_layers = at + 1;
-        } else if has_bottom && after.is_some() {
-            surveyed.stuck_layers = 0;
-        }
-
-        let Some(after) = after else {
-            surveyed.layers = at + before.len();
+        collection.compaction_memo.update(&done, at);
+        let Some(after) = done.after else {
             return Vec::new();
         };
-        // The stack stays open to a survey if this job did not consider a full compaction, or has completed one.
-        let needs_survey = costly_bytes.is_none() || (has_bottom && stack_is_settled(&after));
-        surveyed.layers = if needs_survey { 0 } else { at + after.len() };
-        collection.layers.splice(at..at + before.len(), after);
+        collection.layers.splice(at..at + done.before.len(), after);
 
         // In a collection that is still being copied, a missing document may simply not have arrived yet.
-        if collection.is_partial { Vec::new() } else { missing }
+        if collection.is_partial {
+            Vec::new()
+        } else {
+            done.missing
+        }
     }
 
     /// Begins an image of the present state. Its job writes everything, and entries can be applied meanwhile. It

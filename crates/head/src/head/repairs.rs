@@ -12,7 +12,7 @@ use headwater_protocol::agent::CollectionMeta;
 
 use super::Head;
 use crate::collection::{Definition, Layer, is_capped};
-use crate::compact::Surveyed;
+use crate::compact::CompactionMemo;
 use crate::error::{ApplyError, HeadError};
 use crate::repair::Repair;
 use crate::scan::Lookup;
@@ -102,7 +102,7 @@ impl Head {
                 }));
             }
             collection.layers = layers;
-            collection.surveyed = Surveyed::default();
+            collection.compaction_memo = CompactionMemo::default();
             collection.running_amount = None;
         }
         Ok(replaced.into_keys().collect())
