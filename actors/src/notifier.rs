@@ -200,28 +200,29 @@ impl Notifier {
 
     /// Sends what is owed, and returns the commands that record the results.
     pub async fn round(&mut self, state: &State) -> Vec<Command> {
-        let mut open = pending_notices(state);
+        let mut notices = pending_notices(state);
         let now = Instant::now();
         let now_ms = self.host.clock.now_ms();
         // Without channels, only old delivery errors are cleared. Other notices wait for a channel that is configured later.
-        open.retain(|pending| !self.channels.is_empty() || pending.episode.undelivered.is_some());
+        notices.retain(|pending| !self.channels.is_empty() || pending.episode.undelivered.is_some());
 
-        self.start_sending(state, &open, now, now_ms);
+        self.start_sending(state, &notices, now, now_ms);
         self.collect_results(now + ROUND_WAIT).await;
-        open.iter()
+        notices
+            .iter()
             .flat_map(|pending| self.delivery_commands(pending, state.level, now_ms))
             .collect()
     }
 
     /// Starts a task for each channel that has notices due, unless its last task still runs.
-    fn start_sending(&mut self, state: &State, open: &[PendingNotice<'_>], now: Instant, now_ms: i64) {
-        let waiting: BTreeSet<_> = open.iter().map(|pending| &pending.notice).collect();
+    fn start_sending(&mut self, state: &State, notices: &[PendingNotice<'_>], now: Instant, now_ms: i64) {
+        let waiting: BTreeSet<_> = notices.iter().map(|pending| &pending.notice).collect();
 
         for (channel, progress) in &mut self.channels {
             progress.taken.retain(|notice| waiting.contains(notice));
             progress.rejected.retain(|notice, _| waiting.contains(notice));
 
-            let due = open.iter().filter(|pending| {
+            let due = notices.iter().filter(|pending| {
                 pending.is_owed_to(channel.recipient(), now_ms) && progress.is_due(&pending.notice, now)
             });
             let message = |pending: &PendingNotice<'_>| {

@@ -234,7 +234,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             begun_ms,
             end,
             failure,
-        } => alerts::mark_delivered(state, id, *begun_ms, *end, failure.as_deref()),
+        } => alerts::record_delivery_result(state, id, *begun_ms, *end, failure.as_deref()),
         Command::AlertReached {
             id,
             begun_ms,

@@ -79,7 +79,13 @@ pub(crate) fn acknowledge(state: &mut State, id: &str, message: &str) -> Answer 
     Ok(Response::Done)
 }
 
-pub(crate) fn mark_delivered(state: &mut State, id: &str, begun_ms: i64, end: bool, failure: Option<&str>) -> Answer {
+pub(crate) fn record_delivery_result(
+    state: &mut State,
+    id: &str,
+    begun_ms: i64,
+    end: bool,
+    failure: Option<&str>,
+) -> Answer {
     if let Some(alert) = episode(find(state, id)?, begun_ms) {
         alert.undelivered = failure.map(|reason| shorten(reason, limits::FINDING_MAX_BYTES));
         match (failure, end) {
@@ -123,7 +129,7 @@ mod tests {
         let mut state = State::default();
         assert!(begin(&mut state, "a", &AlertKind::Damage, "shop/rs0", "text", 5).is_ok());
         let mut deliver = |begun_ms, end, failure| {
-            assert!(super::mark_delivered(&mut state, "a", begun_ms, end, failure).is_ok());
+            assert!(super::record_delivery_result(&mut state, "a", begun_ms, end, failure).is_ok());
             let alert = &state.alerts["a"];
             (alert.begin_delivered, alert.end_delivered, alert.undelivered.clone())
         };

@@ -201,7 +201,7 @@ impl Status {
     }
 
     /// Records that the source has reached this position.
-    pub fn source_at(&self, at: Optime) {
+    pub fn set_source_position(&self, at: Optime) {
         self.change(|state| state.source_last = state.source_last.max(Some(at)));
     }
 

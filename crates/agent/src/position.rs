@@ -51,7 +51,8 @@ impl PrimaryHeartbeat {
             .iter()
             .find(|member| member.get_i32("state").is_ok_and(|state| state == STATE_PRIMARY))?;
 
-        // A member's own commit point ends where its own oplog does. The reply does not tell who votes, so all count.
+        // A member's own commit point ends where its own oplog does, so that of the set is computed from all positions.
+        // The reply does not tell who votes, so all count.
         let mut positions: Vec<Optime> = members.iter().filter_map(|member| position(member)).collect();
         positions.sort_by(|a, b| b.cmp(a));
         let majority = usize::try_from(status.get_i32("writeMajorityCount").ok()?).ok()?;
@@ -72,7 +73,7 @@ impl PrimaryHeartbeat {
 
 /// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
 pub(crate) async fn record(ctx: &StreamContext) {
-    // An answer may wait through a pause of this process, so it counts as old as its request.
+    // This process may be suspended before it reads the answer, so the answer is dated by its request.
     let began = Instant::now();
     let answer = match timeout(SOURCE_WITHIN, ctx.source.primary_or_only_member()).await {
         found @ Ok(Ok(_)) => found,
@@ -111,7 +112,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
     });
 
     if let Some(at) = hello.majority {
-        ctx.status.source_at(at);
+        ctx.status.set_source_position(at);
     }
 }
 
@@ -154,11 +155,11 @@ async fn newest_confirmed(ctx: &StreamContext) -> Option<Ts> {
     }
 
     // A secondary must wait for a heartbeat that the primary sent after this call began.
-    let began_ms = PrimaryHeartbeat::ask(&member).await?.now_ms + PROBE_PAUSE.as_millis() as i64;
+    let fresh_after_ms = PrimaryHeartbeat::ask(&member).await?.now_ms + PROBE_PAUSE.as_millis() as i64;
     loop {
         sleep(PROBE_PAUSE).await;
         let heard = PrimaryHeartbeat::ask(&member).await?;
-        if heard.heard_ms > began_ms {
+        if heard.heard_ms > fresh_after_ms {
             return Some(heard.newest.ts);
         }
     }
@@ -170,7 +171,8 @@ pub(crate) async fn write_noop(ctx: &StreamContext, purpose: &str) -> Result<Ts,
         "appendOplogNote": 1, "data": { "headwater": purpose },
         "writeConcern": { "w": "majority", "wtimeout": NOOP_WITHIN_MS },
     };
-    let reply = ctx.source.primary().await?.0.command("admin", command).await?;
+    let (primary, _) = ctx.source.primary().await?;
+    let reply = primary.command("admin", command).await?;
     match reply.get("writeConcernError") {
         // Without a majority the entry may be rolled back.
         Some(error) => Err(SourceError::answer(error)),

@@ -170,7 +170,7 @@ impl Doctor {
             Diagnosis::new(test, name, error.message).failed("see `headwater cluster status`")
         };
         let tried: Result<Option<SourceTried>, RequestError> =
-            match self.deployments.trial(name, deployment, &deployment.uri).await {
+            match self.deployments.prepare_trial(name, deployment, &deployment.uri).await {
                 Ok((order, _)) => {
                     self.router
                         .call_leader(PeerRequest::TrySource(order), TEST_TIMEOUT)

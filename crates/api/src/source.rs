@@ -53,7 +53,7 @@ impl Deployments {
             ));
         }
 
-        let (order, sets) = self.trial(name, known, &uri).await?;
+        let (order, sets) = self.prepare_trial(name, known, &uri).await?;
         let stored = if known.sharding.is_none() { sets.last() } else { None };
         let tried: Option<SourceTried> = self
             .router
@@ -94,7 +94,7 @@ impl Deployments {
     }
 
     /// The order to try whether the backup can continue at `uri`, and the replica sets that it is about.
-    pub(crate) async fn trial(
+    pub(crate) async fn prepare_trial(
         &self,
         name: &DeploymentName,
         known: &Deployment,

@@ -29,11 +29,11 @@ pub struct Ranges {
     /// Oldest first, each with its next leaf if that is read.
     layers: Vec<(Cursor, Option<RawLeaf>)>,
     /// The records in memory, which are newer than the layers.
-    tables: Vec<std::vec::IntoIter<(Bytes, Record)>>,
+    memtables: Vec<std::vec::IntoIter<(Bytes, Record)>>,
     /// The least key of the next range.
     from: Option<Bytes>,
     /// A range ends once its leaves have this size.
-    bytes: u64,
+    target_bytes: u64,
     has_ended: bool,
     source: Source,
 }
@@ -52,23 +52,23 @@ impl Ranges {
         blocks: &Arc<dyn Blocks>,
         collection: &Collection,
         from: Option<DocumentKey>,
-        bytes: u64,
+        target_bytes: u64,
     ) -> Ranges {
         let mut layers = Vec::new();
-        let mut tables = Vec::new();
+        let mut memtables = Vec::new();
         for run in scan::runs(blocks, collection, from.clone(), Expected::All) {
             match run {
                 Run::Tree(cursor) => layers.push((cursor, None)),
-                Run::Memory(records) => tables.push(records),
+                Run::Memory(records) => memtables.push(records),
             }
         }
 
         Ranges {
             blocks: blocks.clone(),
             layers,
-            tables,
+            memtables,
             from: from.map(|key| key.0),
-            bytes,
+            target_bytes,
             has_ended: false,
             source: Source::of(collection),
         }
@@ -89,7 +89,7 @@ impl Ranges {
             let last = entry.last.clone();
             bytes += block.len() as u64;
             leaves[layer].push((entry, block));
-            if bytes >= self.bytes {
+            if bytes >= self.target_bytes {
                 break Some(last);
             }
         };
@@ -100,11 +100,11 @@ impl Ranges {
             Run::Tree(Cursor::of_leaves(self.blocks.clone(), leaves, self.from.clone()))
         });
         let is_within = |(key, _): &(Bytes, Record)| last.as_ref().is_none_or(|last| key <= last);
-        let tables = self.tables.iter_mut().map(|records| {
+        let memtables = self.memtables.iter_mut().map(|records| {
             let count = records.as_slice().partition_point(is_within);
             Run::memory(records.take(count).collect())
         });
-        let scan = Scan::of_runs(self.source.clone(), layers.chain(tables).collect());
+        let scan = Scan::of_runs(self.source.clone(), layers.chain(memtables).collect());
 
         let last = last.map(DocumentKey);
         self.from = last.as_ref().map(|last| last.successor().0);
@@ -119,9 +119,16 @@ impl Ranges {
         }
 
         let ends = self.layers.iter().enumerate();
-        let ends = ends.filter_map(|(layer, (_, next))| Some((&next.as_ref()?.0.last, layer)));
-        let first = ends.min().map(|(_, layer)| layer);
-        Ok(first.and_then(|layer| Some((layer, self.layers[layer].1.take()?))))
+        let ends = ends.filter_map(|(layer, (_, next))| {
+            let (entry, _) = next.as_ref()?;
+            Some((&entry.last, layer))
+        });
+        let Some((_, layer)) = ends.min() else {
+            return Ok(None);
+        };
+
+        let (_, next) = &mut self.layers[layer];
+        Ok(next.take().map(|leaf| (layer, leaf)))
     }
 }
 

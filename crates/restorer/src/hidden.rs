@@ -39,10 +39,10 @@ pub async fn remove_unresolvable(
 
     let begins: BTreeSet<Ts> = members.iter().map(|(member, _)| member.range.from.into()).collect();
     for begin in begins.difference(&clean_checkpoints).copied() {
-        let has_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
+        let contains_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
         let Some(until) = whole
             .iter()
-            .find(|range| has_begin(range))
+            .find(|range| contains_begin(range))
             .map(|range| Ts::from(range.to))
         else {
             continue;
@@ -50,7 +50,7 @@ pub async fn remove_unresolvable(
 
         let key = (config.repository.replica_set().clone(), begin);
         let resumes = match config.ctx.eras.resumption(&key) {
-            Some(known) => known,
+            Some(cached) => cached,
             None => {
                 let (resumes, is_final) = resumption(members, begin, until).await?;
                 if is_final && resumes <= until {
@@ -90,7 +90,8 @@ async fn resumption(
         match operations_end(set, begin, until.min(member.range.to.into())).await {
             Ok(end) => resumes = resumes.max(end),
             Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
-            // A restore names the damage, and an image that has expired begins no range any more.
+            // Damage or an expired image must not fail the timeline: a restore reports the damage, and the range of an
+            // expired image disappears. The result lacks this member, so it is not cached.
             Err(_) => is_final = false,
         }
     }
@@ -106,12 +107,13 @@ fn horizon(begin: Ts) -> Ts {
 /// ended by `until`.
 async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result<Ts, RequestError> {
     let plan = plan_at(set, &At::Position(begin.into())).await?;
-    let known = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
-    let known = || known.iter().map(|operation| operation.key.clone());
+    let operations = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
+    let running_keys = || operations.iter().map(|operation| operation.key.clone());
 
+    // Read the oplog up to the horizon first, and the rest only if an operation still runs there.
     let near = until.min(horizon(begin));
-    match end_of(known(), &steps(set, &plan.base, near).await?, begin) {
-        Ts::MAX if near < until => Ok(end_of(known(), &steps(set, &plan.base, until).await?, begin)),
+    match end_of(running_keys(), &steps(set, &plan.base, near).await?, begin) {
+        Ts::MAX if near < until => Ok(end_of(running_keys(), &steps(set, &plan.base, until).await?, begin)),
         end => Ok(end),
     }
 }

@@ -164,15 +164,17 @@ pub fn undamaged(state: &ControlState, set: &ReplicaSetId, whole: Option<Contigu
 }
 
 /// The stretches of the oplog that are known to be damaged, or were removed between a hold and the point-in-time window.
-/// The position of a repair counts too, since its entry lacks what the repair changed, and so does everything from
-/// an entry on that the head cannot apply. Each gap is its incarnation, the last entry before it, and its own last entry.
+/// The position of a repair counts too, since its entry lacks what the repair changed, and so does an entry
+/// that the head cannot apply, with all later ones.
+/// Each gap is its incarnation, the last entry before it, and its own last entry.
 fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, Optime, Optime)> {
     let damages = state
         .integrity_of(set)
         .into_iter()
         .flat_map(|integrity| integrity.damage.values());
+    let damaged = damages.filter_map(|damage| damage.oplog);
 
-    let removed = state.oplog_gaps.iter().filter(|((owner, _), _)| owner == set);
+    let removed = state.oplog_gaps.iter().filter(|((id, _), _)| id == set);
     let removed =
         removed.flat_map(|((_, incarnation), gaps)| gaps.iter().map(|(after, until)| (*incarnation, *after, *until)));
 
@@ -181,7 +183,6 @@ fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, 
         (repair.incarnation, before, repair.at)
     });
 
-    let damaged = damages.filter_map(|damage| damage.oplog);
     let stops = state
         .replica_sets
         .get(set)

@@ -1,4 +1,7 @@
 //! The way of a request for a restore: it is planned, shown, and then recorded in the control state.
+//!
+//! `await_plan` starts or joins the job that makes a `Planned`: a view for the user, and a `FixedPlan` to record. `plan` shows
+//! the view and keeps the fixed plan. `start` records that plan, or a new one if none was kept (`plan_to_start`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +57,7 @@ pub struct Plans {
 pub struct Orders {
     /// The deployment.
     pub name: DeploymentName,
-    /// Its control state gets the restores.
+    /// The daemon, in whose control state the restores are recorded.
     pub ctx: NodeContext,
     /// The rest of the daemon.
     pub surroundings: Arc<dyn Surroundings>,
@@ -73,7 +76,7 @@ impl Orders {
             let mut view = self.check_target(&planned, &request).await?;
             view.behind = behind;
 
-            // Long rules would fill the memory, so their order is planned again.
+            // Long rules would fill the memory, so a plan with them is not kept, and is made again when the restore starts.
             let is_small = request.rules.as_ref().is_none_or(|rules| rules.fit_into_record());
             if is_small && planned.fixed.is_undamaged(&self.ctx.control.state()) {
                 self.plans.shown.keep(&self.name, request, planned.fixed.clone());

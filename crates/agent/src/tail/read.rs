@@ -269,7 +269,7 @@ impl Reader<'_> {
 
             if has_new_entries {
                 silent_since = Instant::now();
-                self.ctx.status.source_at(self.last);
+                self.ctx.status.set_source_position(self.last);
             } else if silent_since.elapsed() > SILENCE {
                 if let Some(reason) = self.check_overtaken(&member).await? {
                     return Ok(Pause::Overtaken(reason));

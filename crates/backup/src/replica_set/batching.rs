@@ -1,6 +1,7 @@
 //! Decides how long an agent may hold oplog entries back, to save requests to the store.
 //!
-//! Each reply to a poll renews the permission. An older daemon never gives it, since it would not withdraw it when it waits.
+//! Each reply to a poll renews the permission. Without one the agent holds nothing back, which suits a daemon of an older
+//! release: that could not withdraw the permission when it needs the entries.
 
 use headwater_cluster::checkpoints::{self, ApplyLimit};
 use headwater_cluster::{ReplicaSet, State};
@@ -23,9 +24,11 @@ pub fn longest(ctx: &NodeContext, set: &ReplicaSetId) -> Batching {
     from_settings(&ctx.tuning, ctx.objects.bills_requests(&oplog))
 }
 
+/// Entries wait only if a long interval is configured. No-ops wait if the store bills requests, but not so long that the lag
+/// raises an alert.
 fn from_settings(tuning: &Tuning, is_billed: bool) -> Batching {
-    let without_alert_s = tuning.thresholds.oplog_behind_s.saturating_sub(LAG_BEYOND_WAIT_SECONDS);
-    let noops_ms = NOOP_WAIT_MS.min(without_alert_s.saturating_mul(1000));
+    let longest_wait_without_alert_s = tuning.thresholds.oplog_behind_s.saturating_sub(LAG_BEYOND_WAIT_SECONDS);
+    let noops_ms = NOOP_WAIT_MS.min(longest_wait_without_alert_s.saturating_mul(1000));
     let long_interval_ms = tuning
         .oplog_interval_ms
         .filter(|ms| *ms > limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS);
@@ -38,10 +41,10 @@ fn from_settings(tuning: &Tuning, is_billed: bool) -> Batching {
 
 /// The lag from which a backup is behind, in seconds. It allows for the lag that `store.oplogInterval` causes on purpose.
 pub fn behind_s(tuning: &Tuning) -> u64 {
-    let chosen_s = tuning
+    let intended_lag_s = tuning
         .oplog_interval_ms
         .map_or(0, |ms| ms / 1000 + LAG_BEYOND_WAIT_SECONDS);
-    tuning.thresholds.oplog_behind_s.max(chosen_s)
+    tuning.thresholds.oplog_behind_s.max(intended_lag_s)
 }
 
 impl ReplicaSetContext {
@@ -58,6 +61,7 @@ impl ReplicaSetContext {
             || self.live_status.awaits_entries();
 
         if needs_entries {
+            // Nothing may wait.
             Batching::default()
         } else {
             longest(&self.ctx, &self.id)

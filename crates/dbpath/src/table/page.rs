@@ -1,14 +1,14 @@
-//! Pages of a B-tree as blocks of a file. Pure. A block does not depend on its offset, so any thread can make it.
+//! Pages of a WiredTiger B-tree as blocks of a file. Pure. A block does not depend on its offset, so any thread can make it.
 //!
 //! | offset | bytes | content, little-endian |
 //! |---|---|---|
 //! | 8 | 8 | write generation, which must be higher than that of each child |
 //! | 16 | 4 | size before compression and padding |
 //! | 20 | 4 | number of cells |
-//! | 24 | 4 | type; 1 if compressed; 0; 1 |
+//! | 24 | 4 | a byte each: page type, flags (1 if compressed), unused (0), version (1) |
 //! | 28 | 4 | size in the file |
 //! | 32 | 4 | CRC-32C of the padded block, with zero in this field |
-//! | 36 | 4 | 1 |
+//! | 36 | 4 | block flags: 1, the checksum covers the data |
 //! | 40 | | cells. They have no time window, so every reader sees them |
 
 use std::io;
@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = 40;
 const PLAIN_BYTES: usize = 64;
 /// Shorter keys and values have their length in the first byte of their cell.
 const SHORT: usize = 64;
-/// A key omits what it shares with the one before it from this length on, as servers do.
+/// A key omits the prefix that it shares with the key before it if that prefix is at least this long, as servers do.
 const PREFIX_MIN: usize = 4;
 
 /// The type bits in the first byte of a cell, which depend on whether its content is shorter than [`SHORT`].

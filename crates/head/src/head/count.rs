@@ -1,4 +1,7 @@
 //! How many documents a collection has, and how many bytes they take.
+//!
+//! An `Amount` is the running count that a collection keeps. Its *tally* has the writes that the head counted without keeping
+//! their documents. A [`Count`] is the answer to a caller: the count of the stack, corrected by the tally.
 
 use headwater_model::{CollectionUuid, limits};
 use headwater_oplog::collection::Capped;
@@ -25,7 +28,7 @@ pub struct Count {
 }
 
 /// Reduces the count to what a capped collection can hold, for sources that do not log the documents that it loses.
-fn evict_oldest(options: &[u8], count: &mut Count) {
+fn clamp_to_capacity(options: &[u8], count: &mut Count) {
     let Ok(Some(bounds)) = Capped::of(options) else { return };
     let fits = match count.bytes {
         0 => count.documents,
@@ -68,7 +71,7 @@ impl Head {
         if collection.is_capped()
             && (tally.may_have_unlogged_evictions || !self.interpreter.source().logs_capped_overflow())
         {
-            evict_oldest(collection.options(), &mut count);
+            clamp_to_capacity(collection.options(), &mut count);
         }
         Ok(count)
     }
@@ -91,9 +94,9 @@ impl Head {
         }
 
         let layers = collection.layers();
-        let has_bottom = layers.first().is_some_and(|layer| layer.plain);
+        let has_plain_bottom = layers.first().is_some_and(|layer| layer.plain);
         let table_records = collection.tables().map(|table| table.len()).sum::<usize>();
-        let newer = layers.iter().skip(usize::from(has_bottom));
+        let newer = layers.iter().skip(usize::from(has_plain_bottom));
         let changes = newer.map(|layer| layer.root.records).sum::<u64>() + table_records as u64;
 
         let estimate = |Amount { documents, bytes }| Count {
@@ -104,7 +107,7 @@ impl Head {
         let has_too_many_changes = changes > limits::COUNT_CHANGES_MAX && !collection.is_capped();
         match collection.amount() {
             Some(running) if has_too_many_changes => Ok(estimate(running)),
-            running => match self.count_merged(collection, has_bottom).await {
+            running => match self.count_merged(collection, has_plain_bottom).await {
                 // The loss matters to a reader of those documents only.
                 Err(error) if error.is_loss() => Ok(estimate(
                     running.unwrap_or_else(|| Amount::of_bottom(layers, collection.is_capped())),
@@ -136,11 +139,12 @@ impl Head {
         Ok(())
     }
 
-    /// Counts by merging the stack. If it `has_bottom`, a plain lowest layer, the untouched subtrees of that are counted unread.
-    async fn count_merged(&self, collection: &Collection, has_bottom: bool) -> Result<Count, HeadError> {
+    /// Counts by merging the stack. The untouched subtrees of a plain bottom layer are counted unread.
+    async fn count_merged(&self, collection: &Collection, has_plain_bottom: bool) -> Result<Count, HeadError> {
         let runs = |expected| scan::runs(&self.blocks, collection, None, expected);
         let expected = match collection.layers().first() {
-            Some(bottom) if has_bottom && bottom.root.level > 0 && collection.lost_subtrees.is_none() => {
+            Some(bottom) if has_plain_bottom && bottom.root.level > 0 && collection.lost_subtrees.is_none() => {
+                // Run 0 is the bottom layer.
                 let changes = Merge::new(runs(Expected::Some).split_off(1));
                 let touched = touched::survey(&self.blocks, &bottom.root, changes, u64::MAX).await?;
                 Expected::Listed(touched.leaves)
@@ -153,14 +157,18 @@ impl Head {
             is_exact: true,
             ..Count::default()
         };
-        while let Some(step) = merge.next(|run, _, _| has_bottom && run == 0).await? {
+        while let Some(step) = merge.next(|run, _, _| has_plain_bottom && run == 0).await? {
             match step {
                 Step::Subtree { entry, .. } => {
                     count.documents += entry.records;
                     count.bytes += document_bytes(entry.records, entry.bytes, collection.is_capped());
                 }
-                Step::Record { key, oldest, newer } => {
-                    let record = stack::compose_all(collection.uuid(), &key, oldest.1, newer)?;
+                Step::Record {
+                    key,
+                    oldest: (_, oldest),
+                    newer,
+                } => {
+                    let record = stack::compose_all(collection.uuid(), &key, oldest, newer)?;
                     if let ResolvedRecord::Document { doc, .. } = stack::resolve(collection.uuid(), &key, record)? {
                         count.documents += 1;
                         count.bytes += doc.len() as u64;

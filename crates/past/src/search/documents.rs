@@ -1,7 +1,8 @@
-//! The steps of a search that need documents. The oplog has no old values, so each follows the documents from where a
+//! The three phases of a search that need documents. The oplog has no old values, so each follows the documents from where a
 //! stretch begins.
 //!
-//! All three work alike: they replay the stretch of one replica set into a journal, in which the changes of interest are
+//! `mark_matching`, `mark_expired` and `add_documents` work alike.
+//! They replay the stretch of one replica set into a journal, in which the changes of interest are
 //! *candidates*. `visit_candidates` then gives each candidate with its document before and after the change.
 
 use std::collections::{BTreeMap, BTreeSet};

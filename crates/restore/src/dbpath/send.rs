@@ -22,7 +22,7 @@ use crate::reconcile::reconcile;
 /// holds up to 64 MiB.
 const OPENED_AT_ONCE: usize = 4;
 /// A replay of the oplog may take longer than a command or a proxy waits in silence, which is a minute or two.
-const PAUSE_AFTER: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(15);
 
 /// Where frames go.
 pub type Frames = mpsc::Sender<Bytes>;
@@ -30,7 +30,7 @@ pub type Frames = mpsc::Sender<Bytes>;
 /// The frames, and a sign of life whenever there was none for a while.
 pub fn with_pauses(frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
     futures::stream::unfold(frames, |mut frames| async {
-        let frame = match tokio::time::timeout(PAUSE_AFTER, frames.next()).await {
+        let frame = match tokio::time::timeout(KEEP_ALIVE_AFTER, frames.next()).await {
             Ok(frame) => frame?,
             Err(_) => stream::pause(),
         };
@@ -88,7 +88,7 @@ async fn open(definition: Definition, documents: Documents<'_>) -> Result<OpenCo
 
 impl OpenCollection<'_> {
     /// Empties the batch, and returns the frames that it has filled.
-    fn frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
+    fn drain_into_frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
         let is_sent = |row: &Row| self.accounts.is_none_or(|item| should_restore(item, &row.doc));
         self.batch
             .drain(..)
@@ -169,7 +169,7 @@ impl Sender {
 
         let mut batcher = Batcher::default();
         while !opened.batch.is_empty() {
-            for frame in opened.frames(&mut batcher) {
+            for frame in opened.drain_into_frames(&mut batcher) {
                 self.send(frame).await?;
             }
             if let Some(rest) = &mut opened.rest {

@@ -73,7 +73,7 @@ impl Open {
         check_space(&std::env::temp_dir(), &plan).map_err(|error| error.help(help))?;
 
         let start = async || restore::start(client, &source, request.clone(), &plan).await;
-        let (target, left_out) = match start_on_written_directory(mongod, client, &plan, start).await? {
+        let (target, left_out) = match write_directory_and_start(mongod, client, &plan, start).await? {
             Some(filled) => filled,
             None => start_and_load(mongod, client, &start().await?).await?,
         };
@@ -116,7 +116,7 @@ async fn connect(uri: &str) -> Outcome<Target> {
 type Filled = (Target, Vec<String>);
 
 /// Starts the server on a written directory; `None` if that is not possible for this server or these data.
-async fn start_on_written_directory(
+async fn write_directory_and_start(
     mongod: &mut Mongod,
     client: &Client,
     plan: &RestorePlanView,
