@@ -18,6 +18,11 @@ use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
 /// How many tests may run mongods at the same time on a machine, over all processes.
 const SEATS: usize = 5;
 
+/// Whether `HEADWATER_LONG` asks the tests that scale for their largest sizes.
+pub fn is_long_run() -> bool {
+    std::env::var_os("HEADWATER_LONG").is_some()
+}
+
 /// The environment of a test. Create it first, so that it is dropped last: everything that the test starts uses its folder.
 ///
 /// When it is dropped, an error or a panic in the log of a daemon or an agent fails the test, unless it was expected.

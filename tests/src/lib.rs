@@ -57,7 +57,7 @@ pub mod workload;
 pub use azure::Azure;
 pub use certificates::{Authority, Certificate};
 pub use contents::{Contents, Scope};
-pub use environment::TestEnvironment;
+pub use environment::{TestEnvironment, is_long_run};
 pub use headwater::{Ended, Headwater};
 pub use headwater_testkit::{
     Mongod, MongodSpec, Process, ReplicaSet, ReplicaSetSpec, mongod, mongos, ports, process, replica_set, until,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_query::{Collation, Filter, Sort};
-use headwater_tests::TestEnvironment;
+use headwater_tests::{TestEnvironment, is_long_run};
 use xtask::mongod::default_release;
 
 use generator::{CLAUSE_OPERATORS, FIELD_OPERATORS, Generator, LOCALES, document};
@@ -19,7 +19,7 @@ const QUESTIONS_PER_COLLECTION: usize = 250;
 
 /// The long run asks ten times as many questions.
 fn scale() -> usize {
-    std::env::var_os("HEADWATER_LONG").map_or(1, |_| 10)
+    if is_long_run() { 10 } else { 1 }
 }
 
 fn generator() -> Result<Generator> {

@@ -6,7 +6,7 @@ use bson::{Bson, DateTime, Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_tests::definitions::in_other_text;
 use headwater_tests::verification::{comes_back, compare, restore_into, until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, usage};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, is_long_run, usage};
 use mongodb::{Client, Collection, Database};
 use tokio::time::Instant;
 
@@ -14,11 +14,7 @@ const MIB: usize = 1 << 20;
 
 /// Number of collections: ten thousand in the long run (`HEADWATER_LONG=1`), otherwise as many as take a minute.
 fn many() -> usize {
-    if std::env::var_os("HEADWATER_LONG").is_some() {
-        10_000
-    } else {
-        300
-    }
+    if is_long_run() { 10_000 } else { 300 }
 }
 
 async fn backed_up(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {

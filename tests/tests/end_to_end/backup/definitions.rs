@@ -4,15 +4,15 @@ use anyhow::{Context, Result, ensure};
 use headwater_tests::definitions::{Kinds, change, define};
 use headwater_tests::divergence::finds_nothing;
 use headwater_tests::verification::{comes_back, until_complete};
-use headwater_tests::{ReplicaSetSpec, TestEnvironment};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, is_long_run};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 /// The seeds. `HEADWATER_SEED` selects another one; the long run has several.
 fn seeds() -> Result<Vec<u64>> {
-    match (std::env::var("HEADWATER_SEED"), std::env::var_os("HEADWATER_LONG")) {
+    match (std::env::var("HEADWATER_SEED"), is_long_run()) {
         (Ok(seed), _) => Ok(vec![seed.parse().context("HEADWATER_SEED is no number")?]),
-        (_, Some(_)) => Ok((1..=10).collect()),
+        (_, true) => Ok((1..=10).collect()),
         _ => Ok(vec![1]),
     }
 }

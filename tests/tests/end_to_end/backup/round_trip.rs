@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bson::doc;
 use headwater_tests::verification::{compare, instants_come_back, until_complete, until_stored};
-use headwater_tests::{Headwater, LogWatch, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
+use headwater_tests::{
+    Headwater, LogWatch, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, is_long_run,
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
@@ -55,7 +57,7 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Resul
     compare(source.client(), target.client(), "the end").await?;
 
     // Each point in time needs two new servers.
-    let is_long = std::env::var_os("HEADWATER_LONG").is_some();
+    let is_long = is_long_run();
     let points_in_time = if is_long { 10 } else { 4 };
     instants_come_back(&env, &headwater, &source, &mut random, points_in_time).await
 }

@@ -6,7 +6,7 @@ use bson::doc;
 use headwater_model::Ts;
 use headwater_tests::verification::instant_of;
 use headwater_tests::{
-    Cluster, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, until,
+    Cluster, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, is_long_run, until,
 };
 use mongodb::Client;
 use rand::SeedableRng;
@@ -65,11 +65,7 @@ impl Trial<'_> {
     /// `change` runs before each fault, beside the workload.
     async fn run(&mut self, mut change: impl AsyncFnMut(&mut StdRng) -> Result<()>) -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed()?);
-        let repeats = if std::env::var_os("HEADWATER_LONG").is_some() {
-            5
-        } else {
-            1
-        };
+        let repeats = if is_long_run() { 5 } else { 1 };
         let mut faults = FAULTS.repeat(repeats);
         faults.shuffle(&mut random);
 

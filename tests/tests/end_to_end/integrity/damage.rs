@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use headwater_tests::damage::{PACK_IS_DAMAGED, PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::verification::{comes_back, set_of};
-use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, until};
+use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, is_long_run, until};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -276,11 +276,7 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
     let (node, whole) = (headwater.node_folder(), env.path().join("whole"));
     std::fs::rename(&node, &whole)?;
 
-    let seeds = if std::env::var_os("HEADWATER_LONG").is_some() {
-        45
-    } else {
-        KINDS.len()
-    };
+    let seeds = if is_long_run() { 45 } else { KINDS.len() };
     for seed in 0..seeds {
         ensure!(
             Command::new("cp")

@@ -20,10 +20,6 @@ use super::*;
 /// The source of the tests that name no release.
 const ORACLE: &str = "6.0";
 
-fn is_long() -> bool {
-    std::env::var_os("HEADWATER_LONG").is_some()
-}
-
 /// The lines of a file in this folder, without comments, each in all its [`variants`].
 fn lines(file: &str) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(

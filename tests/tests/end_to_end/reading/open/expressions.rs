@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bson::RawDocumentBuf;
 use headwater_query::{Collation, Projection, QueryError};
-use headwater_tests::MongodSpec;
+use headwater_tests::{MongodSpec, is_long_run};
 
 use super::*;
 
@@ -60,7 +60,7 @@ async fn differences(
     );
     ensure!(!answers.is_empty(), "{expression} has no answer");
     // An error costs a command, so the short run takes a sample of the pairs.
-    let is_complete = is_long() || !expression.contains("$b'");
+    let is_complete = is_long_run() || !expression.contains("$b'");
     let mut singly: Vec<_> = singly.into_iter().step_by(if is_complete { 1 } else { 23 }).collect();
     let (count, ids) = (answers.len() + singly.len(), Vec::from_iter(answers.keys().copied()));
     let mut together = projected(server, &projection, &ids)
