@@ -15,7 +15,7 @@ use xtask::mongod::default_release;
 
 /// Writes of every kind continue during the whole initial sync and afterwards. Restores are compared with the source at its
 /// end, and with a model that a real mongod replayed at earlier instants.
-async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Result<()> {
+async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool, points_in_time: usize) -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().release(release)).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(150)).await?;
@@ -56,9 +56,6 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Resul
     headwater.json(&Vec::from_iter(restore.split(' '))).await?;
     compare(source.client(), target.client(), "the end").await?;
 
-    // Each point in time needs two new servers.
-    let is_long = is_long_run();
-    let points_in_time = if is_long { 10 } else { 4 };
     instants_come_back(&env, &headwater, &source, &mut random, points_in_time).await
 }
 
@@ -75,37 +72,39 @@ async fn mishap(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_set_written_to_all_the_time_comes_back_at_its_end_and_at_random_instants() -> Result<()> {
-    a_busy_set_comes_back(&default_release(), 11, false).await
+    // Each point in time needs two new servers, so the gate restores fewer.
+    let points_in_time = if is_long_run() { 10 } else { 4 };
+    a_busy_set_comes_back(&default_release(), 11, false, points_in_time).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_busy_set_of_5_0_comes_back() -> Result<()> {
-    a_busy_set_comes_back("5.0", 12, false).await
+    a_busy_set_comes_back("5.0", 12, false, 10).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_busy_set_of_6_0_comes_back() -> Result<()> {
-    a_busy_set_comes_back("6.0", 13, false).await
+    a_busy_set_comes_back("6.0", 13, false, 10).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_busy_set_of_7_0_comes_back() -> Result<()> {
-    a_busy_set_comes_back("7.0", 14, false).await
+    a_busy_set_comes_back("7.0", 14, false, 10).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_busy_set_of_8_3_comes_back() -> Result<()> {
-    a_busy_set_comes_back("8.3", 15, false).await
+    a_busy_set_comes_back("8.3", 15, false, 10).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes over two minutes; the gate kills each process alone in chosen phases"]
 async fn daemon_and_agent_killed_at_random_moments_lose_nothing() -> Result<()> {
-    a_busy_set_comes_back(&default_release(), 42, true).await
+    a_busy_set_comes_back(&default_release(), 42, true, 4).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
