@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use bson::{Bson, Document, Timestamp, doc};
-use tokio::time::{Duration, Instant, sleep};
+use tokio::sync::Mutex;
 
 use super::CONFIG;
 use crate::mongos::Mongos;
 use crate::replica_set::ReplicaSet;
-use crate::until::PATIENCE;
+use crate::until::until;
 use crate::wire::{Wire, first_batch};
 
 const ZERO: Timestamp = Timestamp { time: 0, increment: 0 };
@@ -154,14 +154,16 @@ impl Router {
 
     /// Sends an `appendOplogNote`, which fails at once if the server cannot get its global lock.
     async fn append_note(&mut self, member: &str, command: &Document) -> Result<Document> {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            match self.on(member, "admin", command.clone()).await {
-                Err(error) if error.to_string().contains("LockFailed") && Instant::now() < end => {}
-                reply => return reply,
+        // The future of an attempt cannot borrow mutably from the closure that makes it.
+        let router = Mutex::new(self);
+        until("the lock for an oplog note", || async {
+            let reply = router.lock().await.on(member, "admin", command.clone()).await;
+            match reply {
+                Err(error) if error.to_string().contains("LockFailed") => Ok(None),
+                reply => reply.map(Some),
             }
-            sleep(Duration::from_millis(50)).await;
-        }
+        })
+        .await
     }
 }
 
