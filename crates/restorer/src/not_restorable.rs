@@ -3,7 +3,7 @@
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, State, sharding};
-use headwater_model::{Incarnation, ReplicaSetId, Ts};
+use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, Ts};
 use headwater_point::materialize::Undecided;
 use headwater_point::plan::{Base, ContiguousRange, NotRestorable, Plan, Reason, Wanted};
 use headwater_protocol::admin::{At, UNDECIDED};
@@ -99,11 +99,17 @@ pub(super) fn mention_damage(set: &ReplicaSetContext, mut error: RequestError) -
     }
     let damaged = state.integrity_of(&set.id).map_or(0, |known| known.damage.len());
     if damaged > 0 {
-        let name = set.id.deployment();
-        error.message +=
-            &format!("; {damaged} objects of the backup are damaged, see `headwater verify status {name}`");
+        error.message += &describe_damage(damaged, set.id.deployment());
     }
     error
+}
+
+fn describe_damage(count: usize, name: &DeploymentName) -> String {
+    let objects = match count {
+        1 => "1 object of the backup is".to_owned(),
+        _ => format!("{count} objects of the backup are"),
+    };
+    format!("; {objects} damaged, see `headwater verify status {name}`")
 }
 
 pub(super) fn not_restorable(error: NotRestorable) -> RequestError {
@@ -235,5 +241,12 @@ mod tests {
             not_over.contains("end of 2026-11-22T10:33:11Z") && not_over.contains("latest"),
             "{not_over}"
         );
+    }
+
+    #[test]
+    fn one_damaged_object_is_named_in_the_singular() {
+        let name = DeploymentName::new("shop").unwrap();
+        assert!(describe_damage(1, &name).contains("1 object of the backup is damaged"));
+        assert!(describe_damage(2, &name).contains("2 objects of the backup are damaged"));
     }
 }
