@@ -35,6 +35,11 @@ impl State {
         found.map(|(name, _)| name)
     }
 
+    /// The replica set that the store has as `stored`, by the name of its deployment; `None` if that was removed.
+    pub fn set_stored_as(&self, stored: &ReplicaSetId) -> Option<ReplicaSetId> {
+        Some(stored.within(self.deployment_in(stored.deployment())?))
+    }
+
     /// Whether a deployment has or had this directory. None is used twice, since a daemon that was cut off may still be
     /// deleting there.
     pub fn is_directory_taken(&self, directory: &DeploymentName) -> bool {

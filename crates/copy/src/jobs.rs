@@ -77,8 +77,11 @@ impl Job {
         for (set, snapshot) in &group.members {
             if let Some(image) = &snapshot.image {
                 let suspect_first = |error: &StoreError| {
-                    if self.ctx.control.state().damage_of(set, &group.id).is_none() {
-                        suspect(&self.ctx, set, error, CheckKind::Data);
+                    let state = self.ctx.control.state();
+                    if let Some(named) = state.set_stored_as(set)
+                        && state.damage_of(&named, &group.id).is_none()
+                    {
+                        suspect(&self.ctx, &named, error, CheckKind::Data);
                     }
                 };
                 self.open(set).await?.transfer(image, suspect_first).await?;

@@ -203,6 +203,7 @@ impl Oplogs {
 /// Reports the damage that a transfer meets in the first store. No other store stands in for that.
 struct DamageReporter {
     ctx: NodeContext,
+    /// The replica set, by the directory of its deployment.
     set: ReplicaSetId,
     incarnation: Incarnation,
 }
@@ -214,7 +215,9 @@ impl OtherOplogs for DamageReporter {
     }
 
     fn note_damage(&self, after: Optime) {
-        suspect_oplog(&self.ctx, &self.set, self.incarnation, after);
+        if let Some(named) = self.ctx.control.state().set_stored_as(&self.set) {
+            suspect_oplog(&self.ctx, &named, self.incarnation, after);
+        }
     }
 }
 

@@ -180,3 +180,19 @@ fn the_catalog_of_a_copy_has_the_revoked_keys() {
     read.add(copy.catalog().pieces);
     assert_eq!(read.state.revoked_keys, control.revoked_keys);
 }
+
+#[test]
+fn a_replica_set_of_a_copy_is_found_by_its_directory() {
+    let named = set("a");
+    let directory = DeploymentName::new("shop-2").unwrap();
+    let stored = named.within(&directory);
+
+    let mut deployment = placeholder_deployment(0).unwrap();
+    deployment.directory = Some(directory);
+    let mut control = State::default();
+    control.deployments.insert(named.deployment().clone(), deployment);
+
+    // The directory `shop` belongs to a removed deployment of the same name.
+    assert_eq!(control.set_stored_as(&named), None);
+    assert_eq!(control.set_stored_as(&stored), Some(named));
+}
