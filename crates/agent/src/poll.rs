@@ -201,7 +201,7 @@ async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<
     let before = member.newest(ReadConcern::Local).await?;
     let rest = match listing::database_of(&member, request.collection).await? {
         Some(db) => match send_at_position_or_now(ctx, &member, &db, &mut request).await {
-            Ok(rest) => rest,
+            Ok(rest) => Some(rest),
             Err(FetchError::Gone) => None,
             Err(FetchError::Retry(error)) => return Err(error),
         },
@@ -243,7 +243,7 @@ async fn send_at_position_or_now(
     member: &Member,
     db: &str,
     request: &mut FetchRequest,
-) -> Result<Option<ClosedSlice>, FetchError> {
+) -> Result<ClosedSlice, FetchError> {
     if request.at.is_some() {
         if let Ok(rest) = send_full_frames(ctx, member, db, request).await {
             return Ok(rest);
@@ -253,13 +253,13 @@ async fn send_at_position_or_now(
     send_full_frames(ctx, member, db, request).await
 }
 
-/// Sends frames as they fill, and returns the rest for the last one.
+/// Sends frames as they fill, and returns the rest for the last one, which may be empty.
 async fn send_full_frames(
     ctx: &StreamContext,
     member: &Member,
     db: &str,
     request: &FetchRequest,
-) -> Result<Option<ClosedSlice>, FetchError> {
+) -> Result<ClosedSlice, FetchError> {
     let malformed = |reason| FetchError::Retry(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
     let command = find(request).map_err(malformed)?;
     let mut batches = match member.stored_batches(db, command, &ctx.server_version).await {
@@ -268,7 +268,7 @@ async fn send_full_frames(
             let listing = listing::list_databases(member, vec![db.to_owned()], &ctx.server_version).await?;
             return match listing.collections.get(&request.collection) {
                 Some(found) if found.namespace.is_private_to_servers() || found.namespace == Namespace::versions() => {
-                    Ok(Some(ClosedSlice::default()))
+                    Ok(ClosedSlice::default())
                 }
                 _ => Err(error.into()),
             };
@@ -291,7 +291,7 @@ async fn send_full_frames(
             }
         }
     }
-    Ok(slicer.close())
+    Ok(slicer.close().unwrap_or_default())
 }
 
 /// Sends documents with the position at which they were read. `more` says that another frame follows.

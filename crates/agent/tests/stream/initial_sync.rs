@@ -331,6 +331,22 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
             header.observed
         );
     }
+
+    // An answer without documents is no drop of the collection, so it keeps the requested position.
+    let collection = receiver.kept().collection("c").uuid;
+    receiver.kept().fetch = vec![FetchRequest {
+        request: 11,
+        collection,
+        ids: vec![hex::encode(rawdoc! { "_id": "absent" }.as_bytes())],
+        at: Some(then),
+    }];
+    until("the empty answer", || async {
+        receiver.kept().answers.contains_key(&11)
+    })
+    .await;
+    let observed = receiver.kept().answers[&11].0.observed;
+    assert_eq!(observed, then);
+
     agent.stop().await;
 }
 
