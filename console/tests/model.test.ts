@@ -98,6 +98,12 @@ test("instants are lost with the first snapshot of a range, and with that of a r
   );
 });
 
+test("the snapshot of a member does not replace that of its cluster", () => {
+  const all = ["cluster", "shard"].map((id) => ({ id, complete: true, is_of_member: id === "shard" }) as SnapshotView);
+  assert.equal(isLastSound(all, "cluster"), true);
+  assert.equal(isLastSound(all, "shard"), false);
+});
+
 test("a snapshot outside the window takes its instant with it", () => {
   const own = { replica_set: "shop/rs0", incarnation: 1 };
   const snapshots = [5, 6, 20].map((t) => ({ ...own, id: `at${t}`, at: { t, i: 1 } }) as SnapshotView);

@@ -10,18 +10,23 @@ use crate::output::{bytes, counted};
 use crate::restore_point;
 
 /// The snapshots of this instant or an earlier one, in milliseconds since 1970. Left out are kept and held ones, and the
-/// newest undamaged one of each replica set, so that something can always be restored.
+/// newest undamaged one of each replica set and of a whole cluster, so that something can always be restored.
 pub fn deletable_up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     let mut newest: BTreeMap<ReplicaSetId, _> = BTreeMap::new();
-    for view in views.iter().filter(|view| view.complete && view.damaged.is_none()) {
+    for view in views.iter().filter(|view| view.is_sound()) {
         // The daemon lists the newest last. After a wrong clock, an earlier incarnation may have later positions.
         newest.insert(view.replica_set.clone(), view.at);
     }
 
+    // A cluster's snapshot is listed under its config servers, which may have a later one of their own.
+    let newest_whole = views.iter().rfind(|view| view.is_sound() && !view.is_of_member);
+    let newest_whole = newest_whole.map(|view| view.id.clone());
+
     let is_deletable = |view: &SnapshotView| {
         let is_old = view.at.is_some_and(|at| i64::from(at.t) * 1000 <= last_ms);
         let is_held = view.reasons_to_keep().any(|(reason, _)| reason == KeepReason::Hold);
-        is_old && view.complete && !view.keep && !is_held && newest.get(&view.replica_set) != Some(&view.at)
+        let is_newest = newest.get(&view.replica_set) == Some(&view.at) || newest_whole.as_ref() == Some(&view.id);
+        is_old && view.complete && !view.keep && !is_held && !is_newest
     };
     views.into_iter().filter(is_deletable).collect()
 }
@@ -62,11 +67,10 @@ pub fn lost(timeline: &Timeline, deleted: &[&SnapshotId]) -> Vec<Lost> {
 
     // A snapshot that is older than the oplog is the only way to its point in time.
     for view in &timeline.snapshots {
-        let is_sound = view.complete && view.damaged.is_none();
         let has_oplog = timeline.ranges.iter().any(|range| is_in_range(view, range));
         if let Some(at) = view.at
             && deleted.contains(&&view.id)
-            && is_sound
+            && view.is_sound()
             && !has_oplog
         {
             lost.push(Lost {
@@ -181,13 +185,6 @@ pub fn of_resync(view: &DeploymentView) -> String {
     )
 }
 
-/// Whether this is the last undamaged snapshot. The service deletes it only with `--force`.
-pub fn is_last_sound(views: &[SnapshotView], id: &SnapshotId) -> bool {
-    let is_sound = |view: &&SnapshotView| view.complete && view.damaged.is_none();
-    let mut sound = views.iter().filter(is_sound).map(|view| &view.id);
-    sound.clone().any(|other| other == id) && sound.all(|other| other == id)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -240,16 +237,15 @@ mod tests {
     fn the_last_sound_snapshot_is_known() {
         let same = || serde_json::json!({});
         let damaged = || serde_json::json!({ "damaged": "pack 7" });
-        let id = SnapshotId::new("a").unwrap();
         for (others, is_last) in [
             (vec![], true),
             (vec![snapshot("b", 20, damaged())], true),
             (vec![snapshot("b", 20, same())], false),
         ] {
             let all = [vec![snapshot("a", 10, same())], others].concat();
-            assert_eq!(is_last_sound(&all, &id), is_last);
+            assert_eq!(all[0].is_last_sound(&all), is_last);
         }
-        assert!(!is_last_sound(&[snapshot("a", 10, damaged())], &id), "it was none");
+        assert!(!snapshot("a", 10, damaged()).is_last_sound(&[]), "it was none");
     }
 
     #[test]
@@ -270,5 +266,20 @@ mod tests {
             let ids: Vec<&str> = going.iter().map(|view| view.id.as_str()).collect();
             assert_eq!(ids, expected, "up to {last_ms}");
         }
+    }
+
+    #[test]
+    fn the_snapshot_of_a_member_does_not_replace_that_of_its_cluster() {
+        let all = vec![
+            snapshot(
+                "cluster",
+                10,
+                serde_json::json!({ "members": ["shop/rs0", "shop/rs1"] }),
+            ),
+            snapshot("member", 20, serde_json::json!({ "is_of_member": true })),
+        ];
+        assert!(all[0].is_last_sound(&all));
+        assert!(!all[1].is_last_sound(&all));
+        assert!(deletable_up_to(all, 99_000).is_empty());
     }
 }

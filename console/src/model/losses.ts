@@ -31,7 +31,11 @@ export function lostRanges(timeline: Timeline, going: string[]): TimelineRange[]
 
 export function isLastSound(snapshots: SnapshotView[], id: string) {
   const sound = snapshots.filter((snapshot) => snapshot.complete && !snapshot.damaged);
-  return sound.length > 0 && sound.every((snapshot) => snapshot.id === id);
+  const own = sound.find((snapshot) => snapshot.id === id);
+  if (!own) return false;
+
+  // The snapshot of one member cannot replace that of a cluster.
+  return !sound.some((other) => other.id !== id && (own.is_of_member || !other.is_of_member));
 }
 
 /** The snapshots that are the only way to their instant, because no range of the oplog covers it. */

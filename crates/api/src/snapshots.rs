@@ -102,16 +102,17 @@ impl Snapshots {
         holds::check_not_held(&self.ctx.control.state(), &set, id)
             .map_err(|message| RequestError::new(RequestErrorKind::Conflict, message))?;
 
-        let is_sound = |snapshot: &SnapshotView| snapshot.complete && snapshot.damaged.is_none();
-        if is_sound(&snapshot) && !force {
-            let others = self.snapshots(name).await?;
-            if !others.iter().any(|other| other.id != *id && is_sound(other)) {
-                let message = format!(
-                    "snapshot {id} is the last restorable point of {name}: without it nothing can be restored. To \
-                     delete it anyway: `headwater snapshot delete {name} {id} --force`"
-                );
-                return Err(RequestError::new(RequestErrorKind::Conflict, message));
-            }
+        if !force && snapshot.is_last_sound(&self.snapshots(name).await?) {
+            let consequence = if snapshot.members.is_empty() {
+                "nothing can be restored"
+            } else {
+                "no snapshot has the whole cluster"
+            };
+            let message = format!(
+                "snapshot {id} is the last restorable point of {name}: without it {consequence}. To \
+                 delete it anyway: `headwater snapshot delete {name} {id} --force`"
+            );
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
 
         if !snapshot.complete && !snapshot.members.is_empty() {

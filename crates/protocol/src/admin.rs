@@ -411,6 +411,17 @@ pub struct SnapshotView {
 }
 
 impl SnapshotView {
+    /// Whether it is complete and has no known damage.
+    pub fn is_sound(&self) -> bool {
+        self.complete && self.damaged.is_none()
+    }
+
+    /// Whether it is sound, and no other of `all` can replace it. The snapshot of one member cannot replace that of a cluster.
+    pub fn is_last_sound(&self, all: &[SnapshotView]) -> bool {
+        let mut others = all.iter().filter(|other| other.id != self.id && other.is_sound());
+        self.is_sound() && !others.any(|other| self.is_of_member || !other.is_of_member)
+    }
+
     /// Every reason that keeps it, with its text, from a daemon of any release.
     pub fn reasons_to_keep(&self) -> impl Iterator<Item = (KeepReason, &str)> {
         self.kept_because.iter().enumerate().map(|(index, text)| {

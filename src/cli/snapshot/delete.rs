@@ -66,7 +66,7 @@ impl Delete {
         );
 
         if self.dry_run {
-            let needs_force = losses::is_last_sound(&timeline.snapshots, &id);
+            let needs_force = view.is_last_sound(&timeline.snapshots);
             let warning = if needs_force && !self.force {
                 "\nIt is the last restorable point of the deployment: deleting it needs --force."
             } else {
