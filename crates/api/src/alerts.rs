@@ -120,7 +120,10 @@ impl Alerts {
 
     /// Lets the leader send a test notification to each of its channels. The answer is empty if it has none.
     pub async fn test_channels(&self) -> Result<Vec<ChannelTest>, RequestError> {
-        self.router.call_leader(PeerRequest::TestChannels, LONG).await
+        // If a leader dies after it has sent the test, people get it twice, which does no harm.
+        self.router
+            .call_leader_across_failover(PeerRequest::TestChannels, LONG)
+            .await
     }
 
     /// Sends a test notification to each channel of this node.

@@ -54,6 +54,7 @@ impl Doctor {
             .map(|(name, deployment)| self.diagnose_deployment(name, deployment));
         let (nodes, deployments) = futures::future::join(join_all(nodes), join_all(deployments)).await;
 
+        self.router.await_election().await;
         let mut findings = vec![
             diagnose_cluster(&self.cluster.cluster()),
             diagnose_trash(&state.deletions),
@@ -172,9 +173,8 @@ impl Doctor {
         let tried: Result<Option<SourceTried>, RequestError> =
             match self.deployments.prepare_trial(name, deployment, &deployment.uri).await {
                 Ok((order, _)) => {
-                    self.router
-                        .call_leader(PeerRequest::TrySource(order), TEST_TIMEOUT)
-                        .await
+                    let request = PeerRequest::TrySource(order);
+                    self.router.call_leader_across_failover(request, TEST_TIMEOUT).await
                 }
                 Err(error) => Err(error),
             };

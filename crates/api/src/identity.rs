@@ -71,7 +71,8 @@ impl SourceIdentity {
         for _ in 0..SEARCHES {
             let request = PeerRequest::FindSession(set.clone(), target.use_session(member.as_deref()).await?);
             let timeout = Patience::Brief.limit() + SHORT;
-            let search = self.router.call_owner(set, request, Bytes::new(), timeout).await;
+            let call = || self.router.call_owner(set, request.clone(), Bytes::new(), timeout);
+            let search = self.router.across_failover(call).await;
             let SessionSearch {
                 is_known,
                 only_secondary,
@@ -218,7 +219,8 @@ impl SourceIdentity {
         }
 
         let request = PeerRequest::Standing(set.clone());
-        let backup: BackupPosition = self.router.call_owner(set, request, Bytes::new(), SHORT).await?;
+        let call = || self.router.call_owner(set, request.clone(), Bytes::new(), SHORT);
+        let backup: BackupPosition = self.router.across_failover(call).await?;
         // The backup has caught up between the two looks at the server. If that is the source, the backup's last term therefore
         // lies between the committed term of the first look and the newest term of the second.
         let terms_now = live.server().await?.terms;

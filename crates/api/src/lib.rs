@@ -130,7 +130,11 @@ impl Api {
             ..
         } = node;
 
-        let router = Arc::new(Router { ctx: ctx.clone(), own });
+        let router = Arc::new(Router {
+            ctx: ctx.clone(),
+            peers: peers.clone(),
+            own,
+        });
         let access = Arc::new(Access { ctx: ctx.clone() });
         let present = Arc::new(Presence {
             ctx: ctx.clone(),

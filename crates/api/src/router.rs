@@ -1,11 +1,12 @@
 //! Routes requests: to the owner of a replica set, to the leader, or to this node.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use headwater_actors::node::failure_detector::Peers;
 use headwater_cluster::NodeId;
 use headwater_model::ReplicaSetId;
 use headwater_node::context::NodeContext;
@@ -24,12 +25,15 @@ pub(crate) const SHORT: Duration = Duration::from_secs(5);
 pub(crate) const LONG: Duration = Duration::from_secs(45);
 /// How long the leader may take if the request can also be answered without it.
 pub(crate) const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The pause before the leader is asked again, while there is none.
+/// How long a user's request waits for a new leader or owner. A failover takes about three seconds.
+const FAILOVER_WITHIN: Duration = Duration::from_secs(10);
+/// The pause before the leader or an owner is asked again, while there is none.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends requests to the node that must answer them.
 pub(crate) struct Router {
     pub ctx: NodeContext,
+    pub peers: Arc<Peers>,
     /// The server of this node. The reference is weak, because the server owns the services, which own this router.
     pub own: Weak<Server>,
 }
@@ -123,15 +127,46 @@ impl Router {
         request: PeerRequest,
         timeout: Duration,
     ) -> Result<T, RequestError> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            match self.call_leader(request.clone(), timeout).await {
-                Err(error) if error.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
-                    sleep(ELECTION_PAUSE).await;
-                }
-                answer => return answer,
+        retry_while_unavailable(timeout, || false, || self.call_leader(request.clone(), timeout)).await
+    }
+
+    /// Repeats a call while a new leader or owner may be taking over, which none can without a majority. Only for requests that
+    /// are safe to repeat.
+    pub async fn across_failover<T, F>(&self, call: impl FnMut() -> F) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        retry_while_unavailable(FAILOVER_WITHIN, || self.peers.lack_majority(), call).await
+    }
+
+    /// Sends a request that is safe to repeat to the leader, and again to one that replaces it meanwhile.
+    pub async fn call_leader_across_failover<T: DeserializeOwned>(
+        &self,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> Result<T, RequestError> {
+        let call = || async {
+            let leader = self.ctx.control.leader();
+            // A frozen leader would leave the call unanswered until its timeout.
+            tokio::select! {
+                biased;
+                answer = self.call_leader(request.clone(), timeout) => answer,
+                () = self.until_replaced(leader) => Err(no_leader_error()),
             }
+        };
+        self.across_failover(call).await
+    }
+
+    async fn until_replaced(&self, leader: Option<NodeId>) {
+        while self.ctx.control.leader().is_none_or(|now| Some(now) == leader) {
+            sleep(ELECTION_PAUSE).await;
         }
+    }
+
+    /// Waits for the end of an election, but no longer than a failover may take.
+    pub async fn await_election(&self) {
+        let find_leader = || std::future::ready(self.ctx.control.leader().ok_or_else(no_leader_error));
+        self.across_failover(find_leader).await.ok();
     }
 
     pub async fn call_remote_leader<T: DeserializeOwned>(
@@ -141,8 +176,7 @@ impl Router {
     ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
         let Some(leader) = control.leader().filter(|leader| *leader != self.ctx.node) else {
-            let message = headwater_cluster::ControlError::NoLeader.to_string();
-            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
+            return Err(no_leader_error());
         };
         rpc::ask(control.transport().as_ref(), leader, &request, &[], timeout).await
     }
@@ -150,5 +184,57 @@ impl Router {
     /// Like [`Router::call_leader`], but waits only briefly. For answers that are only displayed, or that this node can estimate.
     pub async fn try_call_leader<T: DeserializeOwned>(&self, request: PeerRequest) -> Result<T, RequestError> {
         self.call_leader(request, OPTIONAL_CALL_TIMEOUT).await
+    }
+}
+
+fn no_leader_error() -> RequestError {
+    let message = headwater_cluster::ControlError::NoLeader.to_string();
+    RequestError::new(RequestErrorKind::Unavailable, message)
+}
+
+/// Repeats a call that finds its node unavailable, until `patience` is over or the wait is in vain.
+async fn retry_while_unavailable<T, F>(
+    patience: Duration,
+    is_in_vain: impl Fn() -> bool,
+    mut call: impl FnMut() -> F,
+) -> Result<T, RequestError>
+where
+    F: Future<Output = Result<T, RequestError>>,
+{
+    let deadline = Instant::now() + patience;
+    loop {
+        match call().await {
+            Err(error) if error.kind == RequestErrorKind::Unavailable && Instant::now() < deadline && !is_in_vain() => {
+            }
+            answer => return answer,
+        }
+        sleep(ELECTION_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_for_a_failover_that_can_end() {
+        for (kind, fails_for_s, is_in_vain, waits_s) in [
+            (RequestErrorKind::Unavailable, 3, false, 3),
+            (RequestErrorKind::Unavailable, 60, false, 10),
+            (RequestErrorKind::Unavailable, 3, true, 0),
+            (RequestErrorKind::NotFound, 3, false, 0),
+        ] {
+            let began = Instant::now();
+            let call = || async move {
+                if began.elapsed().as_secs() < fails_for_s {
+                    return Err(RequestError::new(kind, "not now"));
+                }
+                Ok(())
+            };
+
+            let answer = retry_while_unavailable(FAILOVER_WITHIN, || is_in_vain, call).await;
+            assert_eq!(began.elapsed().as_secs(), waits_s);
+            assert_eq!(answer.is_ok(), waits_s == fails_for_s);
+        }
     }
 }

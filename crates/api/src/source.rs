@@ -130,9 +130,9 @@ impl Deployments {
         let ask = |set: &ReplicaSetId| {
             let set = set.clone();
             async move {
-                self.router
-                    .call_owner(&set, PeerRequest::Standing(set.clone()), Bytes::new(), SHORT)
-                    .await
+                let request = PeerRequest::Standing(set.clone());
+                let call = || self.router.call_owner(&set, request.clone(), Bytes::new(), SHORT);
+                self.router.across_failover(call).await
             }
         };
         try_join_all(sets.iter().map(ask)).await

@@ -33,7 +33,7 @@ const GUIDES: [(&str, usize); 15] = [
 ];
 
 /// `systemctl` starts the command of the unit, with its file of variables. Like `Type=notify`, it waits for a daemon's port.
-/// With the default heartbeat, a leader that stalls for a second causes an election, during which `alerts test` fails.
+/// With the default heartbeat, a leader that stalls for a second causes an election, which `status` reports as a problem.
 const MACHINES: &str = r#"
 sudo() { [ "$1" = -u ] && shift 2; HEADWATER_ALERTS_FREE_SPACE=0% HEADWATER_NODE_DIR=~/$host "$@"; }
 ssh() { shift; "$@"; }
