@@ -1,7 +1,8 @@
 //! Raft, by openraft 0.9. The only module that names it.
 //!
-//! Rules of this module, each the answer to a defect of openraft that a simulation found:
+//! Rules of this module, each the answer to a defect of openraft that a test found:
 //! - leader ids are the default kind; `single-term-leader` can leave a cluster without a leader permanently;
+//! - a member that reaches no majority stands for election only once ([`elections`]);
 //! - an entry carries a list of commands, since this version writes one entry per flush;
 //! - the log is purged only as far as the durable control image reaches ([`log_store`]);
 //! - no type of openraft is stored or sent: [`records`] has our own, so that an upgrade cannot change what is stored or
@@ -9,6 +10,7 @@
 //! - a disk in doubt ends the process ([`disk`]): a node that has lost a vote must not go on voting.
 
 pub(crate) mod disk;
+pub(crate) mod elections;
 pub(crate) mod error;
 pub(crate) mod image;
 pub(crate) mod log_store;

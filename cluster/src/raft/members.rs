@@ -15,6 +15,7 @@ use openraft::raft::ClientWriteResponse;
 use openraft::{BasicNode, ChangeMembers, ServerState};
 use tokio::time::{sleep, timeout};
 
+use super::elections::{Elections, Pause};
 use super::error::ControlError;
 use super::network::{CallError, Peer};
 use super::runtime::within;
@@ -40,17 +41,19 @@ pub(crate) struct Members {
     raft: Raft,
     host: Host,
     node: NodeId,
+    elections: Arc<Elections>,
     transport: Arc<dyn Transport>,
     /// Without a heartbeat for so long, the others may vote for a new leader.
     lease: Duration,
 }
 
 impl Members {
-    pub(crate) fn new(raft: Raft, host: Host, node: NodeId, settings: &Settings) -> Self {
+    pub(crate) fn new(raft: Raft, host: Host, node: NodeId, elections: Arc<Elections>, settings: &Settings) -> Self {
         Members {
             raft,
             host,
             node,
+            elections,
             transport: settings.transport.clone(),
             lease: Duration::from_millis(settings.election_max_ms),
         }
@@ -177,7 +180,7 @@ impl Members {
     /// Lets this member lead again, after [`Members::disable_elections`].
     pub(crate) fn enable_elections(&self) {
         self.raft.runtime_config().heartbeat(true);
-        self.raft.runtime_config().elect(true);
+        self.elections.resume(Pause::HandingOver);
     }
 
     /// This version of openraft cannot transfer leadership. So the leader sends no heartbeats until the others may
@@ -189,7 +192,7 @@ impl Members {
             return;
         }
 
-        self.raft.runtime_config().elect(false);
+        self.elections.pause(Pause::HandingOver);
         self.raft.runtime_config().heartbeat(false);
         sleep(self.lease).await;
 

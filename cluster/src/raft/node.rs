@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::{ExitReason, Host, Kv, TaskEnded};
+use headwater_host::{ExitReason, Host, Kv, Task, TaskEnded};
 use headwater_model::limits;
 use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy, StorageHelper};
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::Raft;
 use super::disk::Disk;
+use super::elections::{Elections, Pause};
 use super::error::ControlError;
 use super::log_store::LogStore;
 use super::mail::{ProposerMessage, ReplySender};
@@ -72,9 +73,12 @@ impl Node {
         let raft = Raft::new(id.0, config, network, log, machine)
             .await
             .map_err(|error| failed(&error))?;
+
+        let elections = Arc::new(Elections::new(raft.clone(), id, &settings));
         if has_resigned {
-            postpone_elections(host, raft.clone(), Duration::from_millis(settings.election_max_ms));
+            elections.pause(Pause::Restarted);
         }
+        let election_task = host.spawn(elections.clone().run());
 
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
@@ -88,7 +92,7 @@ impl Node {
             host: host.clone(),
             mailbox: sender.downgrade(),
         };
-        let members = Members::new(raft.clone(), host.clone(), id, &settings);
+        let members = Members::new(raft.clone(), host.clone(), id, elections, &settings);
 
         let proposer = Proposer {
             raft,
@@ -98,6 +102,7 @@ impl Node {
             settings,
             deferred: None,
             disk,
+            _election_task: election_task,
         };
         proposer.spawn(host);
 
@@ -109,16 +114,6 @@ impl Node {
             server,
         })
     }
-}
-
-/// A restarted leader waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
-fn postpone_elections(host: &Host, raft: Raft, delay: Duration) {
-    raft.runtime_config().elect(false);
-    host.spawn(async move {
-        sleep(delay).await;
-        raft.runtime_config().elect(true);
-    })
-    .detach();
 }
 
 fn config(settings: &Settings) -> openraft::Config {
@@ -203,6 +198,8 @@ struct Proposer {
     /// A command that did not fit into the last entry.
     deferred: Option<ProposerMessage>,
     disk: Disk,
+    /// It ends with this task.
+    _election_task: Task<()>,
 }
 
 /// When the runtime shuts down, Raft's task is dropped a few scheduler turns before this one. So this task yields so

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use headwater_cluster::{NodeId, Settings};
+use headwater_host::memory::MemoryNetwork;
 use headwater_host::{Transport, TransportError};
 
 use crate::process::{Trio, add_key};
@@ -102,6 +103,53 @@ async fn a_leader_without_a_majority_acknowledges_nothing() {
     trio.network.heal();
     trio.submit(add_key(1)).await;
     trio.converge(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_reached_but_reaches_nobody_does_not_keep_deposing_the_leader() {
+    /// Its calls go to an empty network, and it has the shortest election timeout.
+    fn mute(settings: Settings) -> Settings {
+        Settings {
+            transport: Arc::new(MemoryNetwork::new().transport(3)),
+            election_max_ms: settings.election_min_ms + 1,
+            ..settings
+        }
+    }
+    let mut trio = Trio::start(|settings| settings).await;
+    trio.submit(add_key(0)).await;
+    trio.converge(1).await;
+
+    // It hears no leader at first, so it stands for election.
+    trio.kill(NodeId(3), 1);
+    trio.network.interrupt(1, 3);
+    trio.network.interrupt(2, 3);
+    trio.settings = mute;
+    trio.boot(NodeId(3)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    trio.network.heal();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let (leader, _) = trio.submit(add_key(1)).await;
+    for n in 2..20 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        trio.members[&leader].control.submit(add_key(n)).await.unwrap();
+    }
+    trio.converge(20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_were_all_isolated_elect_a_leader_once_two_reach_each_other() {
+    let mut trio = Trio::start(|settings| settings).await;
+    let (leader, _) = trio.submit(add_key(0)).await;
+    trio.converge(1).await;
+    trio.kill(leader, 1);
+    let left: Vec<NodeId> = trio.members.keys().copied().collect();
+    trio.network.interrupt(left[0].0, left[1].0);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    trio.network.heal();
+    trio.submit(add_key(1)).await;
+    trio.converge(2).await;
 }
 
 /// A network over which a call and its answer take 100 ms each, as between continents.
