@@ -5,6 +5,7 @@ mod open;
 mod questions;
 mod rewind;
 mod sharded;
+mod stalled;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, doc};

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::limits;
 use mongodb::options::{Collation, CollationStrength};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 
+use super::stalled::{Stalled, bytes_in_transit, remove_large, snapshot_of_present};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -325,10 +327,9 @@ async fn a_diff_to_the_source_shows_what_the_backup_does_not_have() -> Result<()
     refused(headwater, &format!("{diff} --ns shop.typo"), 4, "matches no collection").await
 }
 
-/// With 30 MB, the answer exceeds all buffers between daemon and reader, and an undo sorts more than fits into memory.
+/// The documents exceed what the daemon can hold for a stalled diff, and an undo sorts more than fits into memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diff_outlasts_a_groom_and_an_undo_sorts_on_disk() -> Result<()> {
-    use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
     let env = TestEnvironment::new().await?;
     let shop = Shop::start(&env, 1).await?;
     let (headwater, from, large) = (
@@ -337,32 +338,18 @@ async fn a_diff_outlasts_a_groom_and_an_undo_sorts_on_disk() -> Result<()> {
         shop.db.collection::<Document>("large"),
     );
     let document = |id: i32| doc! { "_id": id, "text": "x".repeat(if id % 2 == 0 { 1000 } else { 49_000 }) };
-    large.insert_many((0..1200).rev().map(document)).await?;
-    let snapshot = ask(headwater, "snapshot take default --wait").await?;
-    let diff = format!("diff --from {from} --to {} --show --output json", shop.mark().await?);
+    // Each batch of the read-ahead may exceed its size by a leaf, which makes less than 4 MiB in all.
+    let held_bytes = limits::READ_AHEAD_BYTES as usize + 4 * limits::MIB + bytes_in_transit();
+    let count = i32::try_from(held_bytes / 25_000)?;
+    large.insert_many((0..count).rev().map(document)).await?;
+    let snapshot = snapshot_of_present(&shop).await?;
+    let to = shop.mark().await?;
 
-    // The command stalls, because its output is not read.
-    let mut diff = tokio::process::Command::from(headwater.command(diff.split(' ')));
-    let mut diff = diff.stdout(std::process::Stdio::piped()).kill_on_drop(true).spawn()?;
-    let mut output = BufReader::new(diff.stdout.take().context("no output")?);
-    output.fill_buf().await?;
-    // Otherwise the drop would count as a loss, and its hold would keep the snapshot.
-    ask(headwater, "hold expect default shop.large").await?;
-    large.drop().await?;
-    let delete = format!(
-        "snapshot delete default {} --yes",
-        snapshot["id"].as_str().context("no id")?
-    );
-    for line in ["snapshot take default --wait", &delete, "groom run default"] {
-        ask(headwater, line).await?;
-    }
-    let mut printed = String::new();
-    output.read_to_string(&mut printed).await?;
-    assert!(diff.wait().await?.success());
-    let found: Value = serde_json::from_str(&printed)?;
-    ensure!(pick(&found["documents"], &["after"]) == Value::from_iter((0..1200).map(|id| json!([document(id)]))));
-    assert_eq!(pick(&found["collections"], &["added"]), json!([[1200]]));
-    assert!(std::fs::read_to_string(headwater.log("daemon"))?.contains("continues with another image"));
+    let diff = Stalled::start(headwater, &format!("diff --from {from} --to {to} --show")).await?;
+    remove_large(&shop, &from, &snapshot).await?;
+    let found = diff.finish_from_another_image().await?;
+    ensure!(pick(&found["documents"], &["after"]) == Value::from_iter((0..count).map(|id| json!([document(id)]))));
+    assert_eq!(pick(&found["collections"], &["added"]), json!([[count]]));
 
     ask(
         headwater,
@@ -373,6 +360,6 @@ async fn a_diff_outlasts_a_groom_and_an_undo_sorts_on_disk() -> Result<()> {
     )
     .await?;
     let back: Vec<Document> = large.find(doc! {}).sort(doc! { "_id": 1 }).await?.try_collect().await?;
-    ensure!(back.into_iter().eq((0..1200).map(document)));
+    ensure!(back.into_iter().eq((0..count).map(document)));
     Ok(())
 }

@@ -1,47 +1,36 @@
 //! Reads continue after a pause, a groom and the loss of their daemon, with each document once.
 
-use std::process::Stdio;
-
 use headwater_model::limits;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::*;
-
-/// With 10 kB each, they exceed all buffers between daemon and reader.
-const COUNT: i32 = 3000;
+use crate::reading::stalled::{Stalled, bytes_in_transit, remove_large, snapshot_of_present};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_outlast_a_pause_a_groom_and_their_daemon() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut shop = Shop::start(&env, 1).await?;
     let earlier = Opened::start(&shop.headwater, "").await?;
+    let before = shop.mark().await?;
+
+    // A query never reads more ahead than it has consumed, so the stalled one cannot hold all of these.
+    let count = i32::try_from((2 * bytes_in_transit() + 4 * limits::MIB) / 10_000)?;
     let document = |id| doc! { "_id": id, "text": "x".repeat(10_000) };
     shop.db
         .run_command(doc! { "create": "capped", "capped": true, "size": 1 << 30 })
         .await?;
-    for (name, count) in [("large", COUNT), ("capped", 300)] {
+    for (name, count) in [("large", count), ("capped", 300)] {
         shop.db
             .collection::<Document>(name)
             .insert_many((0..count).rev().map(document))
             .await?;
     }
-    shop.mark().await?;
-    let snapshot = ask(&shop.headwater, "snapshot take default --wait").await?;
+    let snapshot = snapshot_of_present(&shop).await?;
     let at = shop.mark().await?;
 
-    // The command stalls, because its output is not read.
-    let query = shop
-        .headwater
-        .command(format!("query shop.large --at {at} --output json").split(' '));
-    let mut query = tokio::process::Command::from(query)
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut output = BufReader::new(query.stdout.take().context("no output")?);
-    output.fill_buf().await?;
+    let query = Stalled::start(&shop.headwater, &format!("query shop.large --at {at}")).await?;
     let opened = Opened::start(&shop.headwater, &format!("--at {at}")).await?;
     let (mut wire, mut cursors) = (opened.wire().await?, Vec::new());
-    for limit in (COUNT - limits::PAST_READS_MAX as i32)..COUNT {
+    for limit in (count - limits::PAST_READS_MAX as i32)..count {
         let first = wire
             .command("shop", &doc! { "find": "large", "limit": limit, "batchSize": 1 })
             .await?;
@@ -53,24 +42,9 @@ async fn reads_outlast_a_pause_a_groom_and_their_daemon() -> Result<()> {
     ));
     assert_eq!(earlier.wire().await?.find("shop", "large", doc! {}).await?, []);
 
-    // Otherwise the drop would count as a loss, and its hold would keep the snapshot.
-    ask(&shop.headwater, "hold expect default shop.large").await?;
-    shop.db.run_command(doc! { "drop": "large" }).await?;
-    shop.mark().await?;
-    let delete = format!(
-        "snapshot delete default {} --yes",
-        snapshot["id"].as_str().context("no id")?
-    );
-    for line in ["snapshot take default --wait", &delete, "groom run default"] {
-        ask(&shop.headwater, line).await?;
-    }
-    let mut printed = String::new();
-    output.read_to_string(&mut printed).await?;
-    assert!(query.wait().await?.success());
-    ensure!(
-        serde_json::from_str::<Value>(&printed)?["documents"] == relaxed(&Vec::from_iter((0..COUNT).map(document)))
-    );
-    assert!(std::fs::read_to_string(shop.headwater.log("daemon"))?.contains("continues with another image"));
+    remove_large(&shop, &before, &snapshot).await?;
+    let found = query.finish_from_another_image().await?;
+    ensure!(found["documents"] == relaxed(&Vec::from_iter((0..count).map(document))));
 
     shop.headwater.daemon()?.kill()?;
     let reading = async {
