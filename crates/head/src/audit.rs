@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_model::limits;
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 
 use crate::collection::Layer;
@@ -140,7 +140,7 @@ impl LeafVerifier {
             return Ok(());
         }
 
-        let reading = blocks.read_ahead(self.batch.iter().map(|leaf| leaf.id).collect());
+        let reading = blocks.read_ahead(self.batch.iter().map(|leaf| leaf.id).collect(), ReadPattern::Bulk);
         self.requested.push_back((std::mem::take(&mut self.batch), reading));
 
         // A large leaf is verified at once, so that at most one is in memory.

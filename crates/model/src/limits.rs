@@ -187,11 +187,19 @@ pub const DECODED_AHEAD_BYTES: u64 = 8 * SCAN_BATCH_BYTES as u64;
 pub const READ_AHEAD_BYTES: u64 = 24 * MIB as u64;
 /// The least share of one layer or run in that: one batch is read while another is consumed.
 pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
-/// Requests for one batch of blocks that run at once, if they are scattered over packs. A scan has up to eight batches.
+/// The read-ahead is requested in so many batches, so that most of it is on its way while one is consumed.
+pub const READ_AHEAD_BATCHES: usize = 8;
+/// Requests for one batch of blocks that run at once, if they are not adjacent in a pack.
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
+/// The same for scattered documents in a bucket. At 30 ms for a request, all batches together make up to 4000 a second.
+pub const SCATTERED_REQUESTS_AT_ONCE: usize = 16;
+/// The longest gap between scattered blocks that is read to save a request. MinIO spends as long on a request as on a megabyte.
+pub const SCATTERED_GAP_MAX_BYTES: u64 = 512 << 10;
+/// The gaps of a batch have at most so many times the stored bytes of its blocks, which bounds memory and billed traffic.
+pub const SCATTERED_GAPS_FACTOR: u64 = 3;
 /// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
 pub const READ_AHEAD_LISTED_MAX: usize = 500_000;
-/// Scattered keys whose blocks are requested together. Their leaves take 64 round trips, so the few that find them matter little.
+/// Scattered keys whose blocks are requested together. Their leaves take 32 round trips, so the few that find them matter little.
 pub const PREFETCH_KEYS_MAX: usize = 4096;
 /// Fewer keys are read one by one through the cache, which takes a quarter of a second from a bucket.
 pub const PREFETCH_KEYS_MIN: usize = 8;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
 use headwater_query::Interrupt;
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -100,8 +100,8 @@ impl Blocks for Counted {
         Ok(block)
     }
 
-    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        let reading = self.blocks.read_ahead(ids);
+    fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
+        let reading = self.blocks.read_ahead(ids, pattern);
         let meter = self.meter.clone();
         Box::pin(async move {
             let blocks = reading.await;

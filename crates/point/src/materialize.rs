@@ -22,7 +22,7 @@ use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optim
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::touched;
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
@@ -104,7 +104,7 @@ impl Blocks for Overlay {
         }
     }
 
-    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+    fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
         let is_in_scratch: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
         let ids_where = |wanted: bool| {
             Vec::from_iter(
@@ -115,8 +115,8 @@ impl Blocks for Overlay {
             )
         };
 
-        let new = self.scratch.read_ahead(ids_where(true));
-        let old = self.repository.read_ahead(ids_where(false));
+        let new = self.scratch.read_ahead(ids_where(true), pattern);
+        let old = self.repository.read_ahead(ids_where(false), pattern);
         Box::pin(async move {
             let mut new = new.await.into_iter();
             let mut old = old.await.into_iter();

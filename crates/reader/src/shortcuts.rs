@@ -15,7 +15,7 @@ use headwater_model::BlockId;
 use headwater_point::plan::Plan;
 use headwater_protocol::error::RequestError;
 use headwater_restorer::fallback::{from_snapshot, is_shortcut};
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 
 /// What one request knows about the shortcuts: whether one has lacked a block, and whether it has stopped using them.
@@ -76,8 +76,8 @@ impl Blocks for Watched {
         read
     }
 
-    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        self.blocks.read_ahead(ids)
+    fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
+        self.blocks.read_ahead(ids, pattern)
     }
 
     fn contains(&self, id: BlockId) -> bool {

@@ -11,6 +11,15 @@ use crate::objects::StoreError;
 /// Blocks that are being read, in the order in which they were requested.
 pub type Reading = Pin<Box<dyn Future<Output = Vec<Option<Bytes>>> + Send + Sync>>;
 
+/// What blocks are read ahead for. Only the requests to the backing store depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadPattern {
+    /// Work on much of a tree, which bandwidth limits. No other bytes are read.
+    Bulk,
+    /// Single documents, which the number of requests limits. In a bucket, short gaps between the blocks are read too.
+    Scattered,
+}
+
 /// Content-addressed blocks. A block's id follows from its raw bytes ([`crate::block_id`]).
 #[async_trait]
 pub trait Blocks: Send + Sync + 'static {
@@ -20,7 +29,7 @@ pub trait Blocks: Send + Sync + 'static {
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError>;
     /// Begins to read and verify blocks in the background. Any of them may be absent from the result, which may also end early;
     /// [`Blocks::get`] then reads the block, or names the error.
-    fn read_ahead(&self, _ids: Vec<BlockId>) -> Reading {
+    fn read_ahead(&self, _ids: Vec<BlockId>, _pattern: ReadPattern) -> Reading {
         Box::pin(std::future::ready(Vec::new()))
     }
     /// Whether the block is stored, or waits for a flush.

@@ -47,7 +47,7 @@ use headwater_model::{BlockId, Epoch, limits};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::block_id::BlockNaming;
-use crate::blocks::{Blocks, Reading};
+use crate::blocks::{Blocks, ReadPattern, Reading};
 use crate::fence::Fence;
 use crate::layout;
 use crate::objects::{Objects, StoreError};
@@ -487,11 +487,11 @@ impl Blocks for PackStore {
         Ok(raw)
     }
 
-    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+    fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
         if ids.is_empty() {
             return Box::pin(std::future::ready(Vec::new()));
         }
-        let read = read_ahead::read(self.inner.clone(), self.host.clone(), ids);
+        let read = read_ahead::read(self.inner.clone(), self.host.clone(), ids, pattern);
         Box::pin(self.host.spawn(read).map(Result::unwrap_or_default))
     }
 

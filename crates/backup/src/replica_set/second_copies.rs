@@ -13,7 +13,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
 use headwater_node::read_damage::{request_check, suspect, suspect_oplog};
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogStore, OtherOplogs};
 use headwater_store::ownership;
@@ -186,8 +186,8 @@ impl Blocks for BlocksWithFallback {
         Err(error)
     }
 
-    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        self.first.read_ahead(ids)
+    fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
+        self.first.read_ahead(ids, pattern)
     }
 
     fn contains(&self, id: BlockId) -> bool {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, ReadPattern};
 
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Position, memory_of};
@@ -139,12 +139,12 @@ fn unshared_blocks(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -
     ids
 }
 
-/// Reads blocks in concurrent batches, each of which takes one round trip.
+/// Reads blocks in concurrent batches, each of which takes one round trip to a bucket.
 async fn read_all(blocks: &dyn Blocks, ids: &[BlockId]) -> BTreeMap<BlockId, Option<Bytes>> {
     let mut batches = Vec::new();
-    for batch in ids.chunks(limits::READ_AHEAD_REQUESTS_AT_ONCE) {
+    for batch in ids.chunks(limits::SCATTERED_REQUESTS_AT_ONCE) {
         // A pack store starts to read at this call, before the future is awaited.
-        batches.push((batch, blocks.read_ahead(batch.to_vec())));
+        batches.push((batch, blocks.read_ahead(batch.to_vec(), ReadPattern::Scattered)));
     }
 
     let mut found = BTreeMap::new();

@@ -15,15 +15,13 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use headwater_model::{BlockId, limits};
 use headwater_oplog::key::DocumentKey;
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 
 use super::Lookup;
 use crate::tree::{Entry, Node};
 
-/// So many batches of leaves are on their way, as in a scan.
-const BATCHES: usize = 8;
 /// The size at which a batch ends. With the batch that is being consumed, they fit into the read-ahead of one scan.
-const BATCH_BYTES: u64 = limits::READ_AHEAD_BYTES / (BATCHES as u64 + 1);
+const BATCH_BYTES: u64 = limits::READ_AHEAD_BYTES / (limits::READ_AHEAD_BATCHES as u64 + 1);
 
 /// The keys that will be looked up next, in ascending order.
 #[derive(Clone, Debug, Default)]
@@ -154,7 +152,7 @@ impl Prefetch {
             let store = self.stores[parent.store].clone();
             reads.push(async move { (store.get(parent.id).await, parent) });
         }
-        let mut answers = stream::iter(reads).buffered(BATCHES * limits::READ_AHEAD_REQUESTS_AT_ONCE);
+        let mut answers = stream::iter(reads).buffered(limits::READ_AHEAD_BATCHES * limits::SCATTERED_REQUESTS_AT_ONCE);
 
         let mut kept_bytes: usize = self.interior_nodes.values().map(Bytes::len).sum();
         let mut children = Vec::new();
@@ -194,7 +192,7 @@ impl Prefetch {
     /// Requests as many batches as the limits allow. Large documents make large batches, so their bytes count too.
     fn request(&mut self) {
         while let Some(first) = self.waiting.front()
-            && self.requested.len() < BATCHES
+            && self.requested.len() < limits::READ_AHEAD_BATCHES
             && self.requested.iter().map(|batch| batch.bytes).sum::<u64>() < limits::READ_AHEAD_BYTES
         {
             let first_key = first.keys.start;
@@ -209,7 +207,8 @@ impl Prefetch {
 
             let mut reads = Vec::new();
             for (store, leaves) in by_store {
-                let reading = self.stores[store].read_ahead(leaves.iter().map(|leaf| leaf.id).collect());
+                let ids = leaves.iter().map(|leaf| leaf.id).collect();
+                let reading = self.stores[store].read_ahead(ids, ReadPattern::Scattered);
                 reads.push((leaves, reading));
             }
             self.requested.push_back(Batch {

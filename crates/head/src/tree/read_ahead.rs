@@ -13,13 +13,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
-use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 
 use super::{Entry, Node};
 
-/// The window is requested in so many batches, so that most of it is on its way while one is consumed.
-const BATCHES: u64 = 8;
 /// Beyond [`limits::SCAN_BATCH_BYTES`], the window grows by one byte for every so many that the reader has consumed.
 const CONSUMED_PER_WINDOW: u64 = 3;
 
@@ -66,7 +64,7 @@ fn window(consumed: u64, max_window: u64) -> u64 {
 /// How many leaves the next batch has, if the first `requested` are requested; `None` while the window has no room for one.
 /// It is 0 if there is room, but all known leaves are requested.
 fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
-    let size = (window / BATCHES).max(limits::LEAF_MAX_BYTES as u64);
+    let size = (window / limits::READ_AHEAD_BATCHES as u64).max(limits::LEAF_MAX_BYTES as u64);
     // The first leaf is about to be consumed, and does not count.
     let ahead: u64 = known.range(..requested).skip(1).map(|(_, bytes)| bytes).sum();
     if ahead + size > window {
@@ -161,7 +159,8 @@ impl ReadAhead {
         while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.max_window)) {
             if count > 0 {
                 let ids = self.known.range(self.requested..).take(count).map(|(id, _)| *id);
-                self.batches.push_back((count, blocks.read_ahead(ids.collect())));
+                self.batches
+                    .push_back((count, blocks.read_ahead(ids.collect(), ReadPattern::Bulk)));
                 self.requested += count;
             } else if !self.is_listed
                 && self.parents.len() < parents.len()
@@ -184,7 +183,7 @@ impl ReadAhead {
                 .map(|parent| parent.id),
         );
 
-        let mut raws = blocks.read_ahead(ids.clone()).await.into_iter();
+        let mut raws = blocks.read_ahead(ids.clone(), ReadPattern::Bulk).await.into_iter();
         for id in ids {
             let raw = raws.next().flatten();
             let Some(Ok(Node::Interior(node))) = raw.clone().map(|raw| Node::decode(raw, 1)) else {

@@ -1,5 +1,7 @@
 //! Reads the blocks that a scan will need next. Leaves are written in the order of their keys, so one request mostly gets all of
 //! them. They bypass the cache, where they would displace the blocks that lookups need.
+//!
+//! The leaves of scattered documents would each take a request. In a bucket, one request also covers those that are near each other.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,14 +13,49 @@ use headwater_model::{BlockId, limits};
 
 use super::state::BlockState;
 use super::{Inner, format};
+use crate::blocks::ReadPattern;
 
 /// Bytes of a pack that one request reads.
 #[derive(Debug, PartialEq)]
 struct Extent {
     key: String,
     range: Range<u64>,
-    /// The blocks that follow each other in it: their positions among the wanted ones, and their stored lengths.
-    blocks: Vec<(usize, usize)>,
+    /// The blocks in it: their positions among the wanted ones, and their ranges in the pack.
+    blocks: Vec<(usize, Range<u64>)>,
+}
+
+impl Extent {
+    fn bytes(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+
+    /// The bytes between this extent and a later one of the same pack.
+    fn gap_to(&self, next: &Extent) -> Option<u64> {
+        if self.key != next.key {
+            return None;
+        }
+        next.range.start.checked_sub(self.range.end)
+    }
+
+    /// Cuts the stored blocks out of the answer to its request. An incomplete answer gives none.
+    fn cut(&self, answer: &Bytes) -> Vec<(usize, Bytes)> {
+        if answer.len() as u64 != self.bytes() {
+            return Vec::new();
+        }
+
+        let wanted_bytes: u64 = self.blocks.iter().map(|(_, range)| range.end - range.start).sum();
+        let offset = |at: u64| (at - self.range.start) as usize;
+        let mut blocks = Vec::new();
+        for (position, range) in &self.blocks {
+            let mut block = answer.slice(offset(range.start)..offset(range.end));
+            if wanted_bytes < self.bytes() {
+                // A slice would keep the gaps in memory.
+                block = Bytes::copy_from_slice(&block);
+            }
+            blocks.push((*position, block));
+        }
+        blocks
+    }
 }
 
 /// Joins the blocks that are adjacent in a pack, whatever their order. Pending and unknown blocks are left out.
@@ -32,7 +69,7 @@ fn extents(states: impl Iterator<Item = Option<BlockState>>) -> Vec<Extent> {
 
     let mut extents: Vec<Extent> = Vec::new();
     for (key, start, end, position) in packed {
-        let block = (position, (end - start) as usize);
+        let block = (position, start..end);
         match extents.last_mut() {
             Some(last) if last.key == key && last.range.end == start => {
                 last.range.end = end;
@@ -48,26 +85,65 @@ fn extents(states: impl Iterator<Item = Option<BlockState>>) -> Vec<Extent> {
     extents
 }
 
+/// Joins sorted extents across their gaps, as far as the limits allow. Each gap saves one request, so the shortest go first.
+fn bridge_gaps(extents: Vec<Extent>) -> Vec<Extent> {
+    let mut gaps = Vec::new();
+    for (index, pair) in extents.windows(2).enumerate() {
+        gaps.extend(pair[0].gap_to(&pair[1]).map(|bytes| (bytes, index + 1)));
+    }
+    gaps.sort_unstable();
+
+    let mut budget = limits::SCATTERED_GAPS_FACTOR * extents.iter().map(Extent::bytes).sum::<u64>();
+    let mut joins_previous = vec![false; extents.len()];
+    for (bytes, index) in gaps {
+        if bytes > budget.min(limits::SCATTERED_GAP_MAX_BYTES) {
+            break;
+        }
+        budget -= bytes;
+        joins_previous[index] = true;
+    }
+
+    let mut joined: Vec<Extent> = Vec::new();
+    for (extent, joins) in extents.into_iter().zip(joins_previous) {
+        match joined.last_mut() {
+            Some(last) if joins => {
+                last.range.end = extent.range.end;
+                last.blocks.extend(extent.blocks);
+            }
+            _ => joined.push(extent),
+        }
+    }
+    joined
+}
+
+/// The requests that read these extents, and how many of them run at once.
+fn plan(extents: Vec<Extent>, pattern: ReadPattern, is_bucket: bool) -> (Vec<Extent>, usize) {
+    if is_bucket && pattern == ReadPattern::Scattered {
+        (bridge_gaps(extents), limits::SCATTERED_REQUESTS_AT_ONCE)
+    } else {
+        (extents, limits::READ_AHEAD_REQUESTS_AT_ONCE)
+    }
+}
+
 /// See [`crate::blocks::Blocks::read_ahead`].
-pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>) -> Vec<Option<Bytes>> {
+pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>, pattern: ReadPattern) -> Vec<Option<Bytes>> {
     let extents = {
         let state = inner.state();
         extents(ids.iter().map(|id| state.find(id)))
     };
-
     let objects = &inner.objects;
-    let reads = stream::iter(extents).map(|Extent { key, range, blocks }| async move {
-        (blocks, objects.get_range(&key, range).await.unwrap_or_default())
+    let (requests, at_once) = plan(extents, pattern, objects.bills_requests(&inner.directory));
+
+    let reads = stream::iter(requests).map(|extent: Extent| async move {
+        let answer = objects.get_range(&extent.key, extent.range.clone()).await;
+        extent.cut(&answer.unwrap_or_default())
     });
-    let stored: Vec<_> = reads.buffered(limits::READ_AHEAD_REQUESTS_AT_ONCE).collect().await;
+    let stored: Vec<_> = reads.buffer_unordered(at_once).collect().await;
 
     let unpack = move || {
         let mut raws = vec![None; ids.len()];
-        for (blocks, mut bytes) in stored {
-            for (position, len) in blocks {
-                let block = bytes.split_to(len.min(bytes.len()));
-                raws[position] = format::unpack_block(&inner.naming, ids[position], &block).ok();
-            }
+        for (position, block) in stored.into_iter().flatten() {
+            raws[position] = format::unpack_block(&inner.naming, ids[position], &block).ok();
         }
         inner.state().figures.blocks_read += raws.iter().flatten().count() as u64;
         raws
@@ -79,12 +155,13 @@ pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>) -> Vec<Optio
 mod tests {
     use super::*;
 
+    fn packed(key: &str, range: Range<u64>) -> Option<BlockState> {
+        let key = key.to_owned();
+        Some(BlockState::Packed { key, range })
+    }
+
     #[test]
     fn only_adjacent_blocks_of_one_pack_are_one_request() {
-        let packed = |key: &str, range| {
-            let key = key.to_owned();
-            Some(BlockState::Packed { key, range })
-        };
         let places = [
             packed("a", 8..20),
             packed("b", 30..35),
@@ -102,10 +179,55 @@ mod tests {
         assert_eq!(
             found,
             [
-                ("a", 5..30, &[(6, 3), (0, 12), (3, 10)][..]),
-                ("b", 30..35, &[(1, 5)]),
-                ("b", 36..40, &[(5, 4)])
+                ("a", 5..30, &[(6, 5..8), (0, 8..20), (3, 20..30)][..]),
+                ("b", 30..35, &[(1, 30..35)][..]),
+                ("b", 36..40, &[(5, 36..40)][..])
             ]
         );
+    }
+
+    #[test]
+    fn the_shortest_gaps_are_bridged_within_the_limits() {
+        let bridged = |places: [Option<BlockState>; 3]| {
+            let requests = bridge_gaps(extents(places.into_iter()));
+            Vec::from_iter(requests.into_iter().map(|request| request.range))
+        };
+
+        let beyond_budget = [0..10, 70..80, 120..130].map(|range| packed("a", range));
+        assert_eq!(bridged(beyond_budget), [0..10, 70..130]);
+
+        let far = [0..900_000, 900_005..900_010, 1_500_000..1_500_010].map(|range| packed("a", range));
+        assert_eq!(bridged(far), [0..900_010, 1_500_000..1_500_010]);
+
+        let repeated_or_elsewhere = [packed("a", 0..10), packed("a", 0..10), packed("b", 11..20)];
+        assert_eq!(bridged(repeated_or_elsewhere), [0..10, 0..10, 11..20]);
+    }
+
+    #[test]
+    fn blocks_are_cut_out_of_a_whole_answer_and_do_not_keep_its_gaps() {
+        let requests = bridge_gaps(extents([packed("a", 15..18), packed("a", 10..12)].into_iter()));
+        let answer = Bytes::from(b"ab---cde".to_vec());
+
+        let blocks = requests[0].cut(&answer);
+        assert!(answer.is_unique());
+        assert_eq!(blocks, [(1, Bytes::from("ab")), (0, Bytes::from("cde"))]);
+        assert!(requests[0].cut(&answer.slice(..7)).is_empty());
+    }
+
+    #[test]
+    fn a_batch_of_scattered_leaves_takes_one_round_trip_to_a_bucket() {
+        const LEAF: u64 = 32 << 10;
+        // The gaps between these 24 leaves have 1, 3, 6 and 20 leaves in turn.
+        let leaves = (0..6_u64).flat_map(|group| [0, 2, 6, 13].map(|leaf: u64| 34 * group + leaf));
+        let places = leaves.map(|leaf| packed("a", leaf * LEAF..(leaf + 1) * LEAF));
+        let requests_rounds_and_leaves = |pattern, is_bucket| {
+            let (requests, at_once) = plan(extents(places.clone()), pattern, is_bucket);
+            let bytes: u64 = requests.iter().map(Extent::bytes).sum();
+            (requests.len(), requests.len().div_ceil(at_once), bytes / LEAF)
+        };
+
+        assert_eq!(requests_rounds_and_leaves(ReadPattern::Scattered, true), (6, 1, 84));
+        assert_eq!(requests_rounds_and_leaves(ReadPattern::Scattered, false), (24, 3, 24));
+        assert_eq!(requests_rounds_and_leaves(ReadPattern::Bulk, true), (24, 3, 24));
     }
 }

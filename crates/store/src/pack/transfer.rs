@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headwater_model::{BlockId, limits};
 
 use super::PackStore;
-use crate::blocks::Blocks;
+use crate::blocks::{Blocks, ReadPattern};
 use crate::objects::StoreError;
 
 impl PackStore {
@@ -19,7 +19,7 @@ impl PackStore {
         source.load_new_packs().await?;
 
         for ids in ids.chunks(limits::COPY_BLOCKS_AT_ONCE) {
-            let mut ahead = source.read_ahead(ids.to_vec()).await.into_iter();
+            let mut ahead = source.read_ahead(ids.to_vec(), ReadPattern::Bulk).await.into_iter();
             let mut raws = Vec::new();
             for &id in ids {
                 let read = match ahead.next().flatten() {
