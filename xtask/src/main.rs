@@ -354,7 +354,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 26] = [
+const BENCH_PARTS: [&str; 27] = [
     "sync",
     "limited",
     "large",
@@ -372,6 +372,7 @@ const BENCH_PARTS: [&str; 26] = [
     "own",
     "own-dbpath",
     "scattered",
+    "scattered-distant",
     "replay",
     "compression",
     "requests",

@@ -83,6 +83,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "own" => own::measure().await?,
             "own-dbpath" => own_data_directory().await?,
             "scattered" => scattered::measure(scale).await?,
+            "scattered-distant" => scattered::measure_distant(scale).await?,
             "replay" => replay::measure(scale).await?,
             "distant" => distant::measure(scale).await?,
             "follow" => follow::measure(scale).await?,

@@ -23,18 +23,32 @@ struct Updates {
     documents: u64,
 }
 
-/// Measures the user's data if there are any, or else generated data.
+/// Measures in a directory and in a distant bucket.
 pub async fn measure(scale: f64) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = if std::env::var_os(written_source::OWN_DATA).is_some() {
-        written_source::start_own(&env, CACHE_MIB).await?
-    } else {
-        written_source::start(&env, Shape::Company, scale).await?
-    };
+    let source = start_source(&env, scale).await?;
 
     in_a_directory(&env, &source).await?.print();
     in_a_distant_bucket(&env, &source).await?.print();
     Ok(())
+}
+
+/// Measures only in a distant bucket.
+pub async fn measure_distant(scale: f64) -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = start_source(&env, scale).await?;
+
+    in_a_distant_bucket(&env, &source).await?.print();
+    Ok(())
+}
+
+/// A source with the user's data if there are any, or else with generated data.
+async fn start_source(env: &TestEnvironment, scale: f64) -> Result<ReplicaSet> {
+    if std::env::var_os(written_source::OWN_DATA).is_some() {
+        written_source::start_own(env, CACHE_MIB).await
+    } else {
+        written_source::start(env, Shape::Company, scale).await
+    }
 }
 
 async fn in_a_directory(env: &TestEnvironment, source: &ReplicaSet) -> Result<Comparison> {
@@ -49,6 +63,7 @@ async fn in_a_directory(env: &TestEnvironment, source: &ReplicaSet) -> Result<Co
     for _ in 0..rounds()? {
         let updates = update(source, 0.01).await?;
         for (program, headwater) in &mut backups {
+            restart(headwater, &updates).await?;
             let diff = diff_seconds(headwater, &updates).await?;
             let scan = scan_seconds(headwater, source, updates.after).await?;
             figures.add("diff after 1 % of scattered updates", program, diff, "s");
@@ -75,9 +90,14 @@ async fn in_a_distant_bucket(env: &TestEnvironment, source: &ReplicaSet) -> Resu
     let mut figures = Comparison::default();
     for _ in 0..rounds()? {
         let updates = update(source, DISTANT_DOCUMENTS / documents as f64).await?;
-        for (program, headwater, _) in &mut backups {
+        for (program, headwater, bucket) in &mut backups {
+            restart(headwater, &updates).await?;
+            bucket.take_requests();
+
             let rate = updates.documents as f64 / diff_seconds(headwater, &updates).await?;
             figures.add("diff from a distant bucket", program, rate, "documents a second");
+            let requests: u64 = bucket.take_requests().values().sum();
+            figures.add("diff from a distant bucket", program, requests as f64, "requests");
         }
     }
     Ok(figures)
@@ -113,13 +133,16 @@ async fn update(source: &ReplicaSet, share: f64) -> Result<Updates> {
     })
 }
 
-async fn diff_seconds(headwater: &mut Headwater, updates: &Updates) -> Result<f64> {
-    // A new daemon has no blocks of earlier rounds in its cache.
+/// A new daemon has no blocks of earlier rounds in its cache.
+async fn restart(headwater: &mut Headwater, updates: &Updates) -> Result<()> {
     until_stored(headwater, updates.after).await?;
     headwater.daemon()?.kill()?;
     headwater.start_daemon().await?;
     until_status(headwater, |set| (ts(&set["applied"])? >= updates.after).then_some(())).await?;
+    Ok(())
+}
 
+async fn diff_seconds(headwater: &Headwater, updates: &Updates) -> Result<f64> {
     let (found, seconds) = timed(
         headwater,
         &format!("diff bench --from {} --to {}", updates.before, updates.after),
