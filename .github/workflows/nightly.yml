@@ -18,6 +18,7 @@ jobs:
           - rustdoc
           - simulation
           - fresh-seeds
+          - fresh-cases
           - upgrade
           - older-upgrades
           - older-daemons

@@ -22,10 +22,11 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 18] = [
+const PARTS: [(&str, Work); 19] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds", Work::Other(fresh_seeds)),
+    ("fresh-cases", Work::Other(fresh_cases)),
     ("upgrade", Work::Ignored(UPGRADES)),
     ("older-upgrades", Work::Other(older_upgrades)),
     ("older-daemons", Work::Ignored("test(/^releases::older_daemons::/)")),
@@ -111,6 +112,13 @@ fn filter(own: &str, earlier: &[(&str, Work)]) -> String {
 fn fresh_seeds() -> Result<()> {
     build("release", &["simulation"]).run()?;
     built("release", "simulation", &["--fresh", FRESH_SEEDS]).run()
+}
+
+/// The tests of the crates without the gate's seed, so that the property tests among them draw new cases.
+fn fresh_cases() -> Result<()> {
+    prepare(&[Tier::Matrix])?;
+    let of_crates = "!package(headwater-tests) & !package(simulation)";
+    nextest(&["--profile=first", "--filterset", of_crates])?.run()
 }
 
 /// Upgrades from the releases before the last one.

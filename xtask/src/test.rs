@@ -9,6 +9,9 @@ use crate::chores::{Step, cargo, plugin, side_by_side, workspace};
 /// The tests that read the driver specifications, which are not part of this project.
 const OF_SPECIFICATIONS: &str = "test(/(^|::)specification::/)";
 
+/// The property tests draw the same cases in every run, so that only a change can fail them. The matrix draws new ones.
+const PROPERTY_SEED: &str = "1";
+
 /// A set of tests. Each test belongs to exactly one.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
@@ -37,7 +40,9 @@ pub fn run(tiers: &[Tier]) -> Result<()> {
         if !has_specifications {
             filter += &format!(" - {OF_SPECIFICATIONS}");
         }
-        nextest(&["--profile=first", "--ignore-default-filter", "--filterset", &filter])?.run()?;
+        nextest(&["--profile=first", "--ignore-default-filter", "--filterset", &filter])?
+            .with("PROPTEST_RNG_SEED", PROPERTY_SEED)
+            .run()?;
         eprintln!("Skipped: the tests of other tiers. `--matrix` runs those that are ignored with a reason.");
         if second && !has_specifications {
             eprintln!("Skipped too: the tests of the driver specifications, since ../shared/driver-specs is missing.");
