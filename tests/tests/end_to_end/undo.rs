@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_model::Ts;
+use headwater_tests::verification::position;
 use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, TestEnvironment, until};
 use mongodb::{Client, Collection};
 use serde_json::{Value, json};
@@ -80,6 +81,18 @@ impl<'a> Site<'a> {
         Ok(note(&self.client).await?.into())
     }
 
+    /// Waits until the backup has all writes so far. `changes` does that too, but gives up after a few seconds.
+    async fn until_stored(&self) -> Result<()> {
+        let now = self.now().await?;
+        let wanted = Some((u64::from(now.seconds()), u64::from(now.ordinal())));
+        let all_have_it = |status: &Value| {
+            let mut sets = status["replica_sets"].as_array()?.iter();
+            sets.all(|set| position(&set["restorable"]["to"]) >= wanted)
+                .then_some(())
+        };
+        self.headwater.until("the last write", &["status"], all_have_it).await
+    }
+
     /// Runs commands, and returns the options that select their changes.
     async fn mistake(&self, db: &str, commands: &str) -> Result<String> {
         let since = self.now().await?;
@@ -131,6 +144,7 @@ impl<'a> Site<'a> {
 
     /// The options of the undo that `changes` advises, without the rows that it leaves.
     async fn advised(&self, search: &str) -> Result<String> {
+        self.until_stored().await?;
         let shown = text(self.headwater, &format!("changes {search}")).await?;
         let options = shown
             .split_once("headwater undo default ")

@@ -39,11 +39,13 @@ impl Reader {
             self.terminal.watch(&command, |output| step.is_shown_in(output)).await?;
             return Ok(());
         }
+        if command.starts_with("headwater changes") {
+            // The command waits only a few seconds for the last writes.
+            self.changes = self.terminal.watch(&command, |output| step.is_shown_in(output)).await?;
+            return Ok(());
+        }
         let output = self.terminal.run(&command).await?;
         ensure!(step.is_shown_in(&output), "{step:#?} printed:\n{output}");
-        if command.starts_with("headwater changes") {
-            self.changes = output;
-        }
         if let Some(address) = value_of("--listen", &command).or(value_of("--port", &command)) {
             let port = address.trim_start_matches("127.0.0.1:");
             self.terminal

@@ -6,8 +6,9 @@ use headwater_model::Ts;
 use headwater_tests::verification::{instant_of, position};
 use headwater_tests::{Cluster, TestEnvironment};
 use serde_json::Value;
+use tokio::time::Instant;
 
-use crate::setup::case::{Case, fill, json, says};
+use crate::setup::case::{Case, fill, json, may_have_given_up, says};
 
 /// Inserts one document with majority write concern, and returns the position of that write.
 async fn write(case: &Case, id: i32) -> Result<Ts> {
@@ -15,13 +16,23 @@ async fn write(case: &Case, id: i32) -> Result<Ts> {
     Ok(case.run("shop", insert).await?.get_timestamp("operationTime")?.into())
 }
 
-/// Runs a command at once after each of several writes, and requires that its instant has that write.
+/// Runs a command at once after each of several writes, and requires that its instant has that write. An answer
+/// may instead say that it is behind, but only after the whole wait, and most answers must not.
 async fn has_every_write(command: &[&str], instant: impl Fn(&Value) -> &Value) -> Result<()> {
     let case = Case::new().await?;
     case.protect().await?;
+    let mut late = 0;
     for id in 0..5 {
         let written = write(&case, id).await?;
+        let began = Instant::now();
         let answer = case.headwater.json(command).await?;
+        if answer["behind"].is_object() && may_have_given_up(began) {
+            late += 1;
+            ensure!(late <= 2, "{answer:#}");
+            case.stored().await?;
+            continue;
+        }
+
         ensure!(instant_of(instant(&answer)) >= Some(written), "{written}: {answer:#}");
         ensure!(answer["behind"].is_null(), "{answer:#}");
     }
@@ -67,12 +78,18 @@ async fn latest_of_a_cluster_has_the_write_before_its_command() -> Result<()> {
     headwater
         .until("a restorable instant", &["timeline", "default"], is_whole)
         .await?;
+    let mut late = 0;
     for id in 1..4 {
         router.insert("shop.orders", doc! { "_id": id }).await?;
+        let began = Instant::now();
         let counted = headwater
             .json(&["query", "default", "shop.orders", "--at", "latest", "--count"])
             .await?;
-        ensure!(counted["count"] == id + 1, "{counted:#}");
+        if counted["count"] != id + 1 {
+            late += 1;
+            let says_so = counted.to_string().contains("may lack later writes");
+            ensure!(says_so && may_have_given_up(began) && late == 1, "{counted:#}");
+        }
     }
     Ok(())
 }

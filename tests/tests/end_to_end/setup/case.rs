@@ -203,6 +203,11 @@ pub fn says(ended: &Ended, code: i32, parts: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Whether a command that began then may have stopped waiting for the last writes, as it does on a stalled machine.
+pub fn may_have_given_up(began: tokio::time::Instant) -> bool {
+    began.elapsed().as_secs() >= headwater_model::limits::PRESENT_WAIT_SECONDS
+}
+
 pub fn json(ended: &Ended) -> Result<Value> {
     serde_json::from_str(&ended.stdout).with_context(|| format!("{ended:?}"))
 }

@@ -88,6 +88,7 @@ async fn renames_and_indexes_come_back(site: &Site<'_>) -> Result<()> {
     site.run("moved", "{update: 'b', updates: [{q: {}, u: {$set: {m: 1}}}]}")
         .await?;
     let since = update.split(" --until").next().unwrap_or_default();
+    site.until_stored().await?;
     let found = ask(
         site.headwater,
         &format!("changes {since} --ns moved.b --filter-after {{n:2,m:1}}"),

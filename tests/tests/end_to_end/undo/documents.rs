@@ -196,6 +196,7 @@ async fn a_transaction_is_taken_back_whole(site: &Site<'_>) -> Result<()> {
         .session(&mut session)
         .await?;
     session.commit_transaction().await?;
+    site.until_stored().await?;
     let found = ask(site.headwater, &format!("changes --since {since}")).await?;
     let mistake = format!(
         "--since {since} --transaction {}",

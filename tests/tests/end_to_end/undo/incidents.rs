@@ -54,6 +54,7 @@ impl Trial<'_> {
         let others = async || anyhow::Ok(contents::read(&site.client, Scope::Users).await?.only(&["a", "b"]));
         let (sound, search) = (others().await?, format!("--since {}", site.now().await?));
         accident.await?;
+        site.until_stored().await?;
         let shown = text(site.headwater, &format!("changes {search}")).await?;
         println!("{shown}");
         ensure!(shown.contains(summary), "{shown}");
@@ -72,6 +73,7 @@ impl Trial<'_> {
         ensure!(site.bytes("shop.members").await? == wanted, "{shown}");
         drop(turn);
         sound.require_equal(&others().await?)?;
+        site.until_stored().await?;
         let again = text(site.headwater, &format!("changes {search}")).await?;
         ensure!(
             again.contains("ncident 1, undone") && !again.contains("headwater "),

@@ -28,6 +28,7 @@ async fn expiry_is_known_by_its_rule(site: &Site<'_>) -> Result<()> {
     // The TTL monitor logs the same entries, but runs only once a minute.
     let expire = || logins.delete_many(doc! { "until": { "$lt": day(0) } }).into_future();
     expire().await?;
+    site.until_stored().await?;
     let shown = text(site.headwater, &format!("changes --since {since}")).await?;
     ensure!(shown.contains("expiry") && !shown.contains("headwater undo"), "{shown}");
 
@@ -69,6 +70,7 @@ async fn a_transaction_stays_whole_and_a_rare_row_is_left(site: &Site<'_>) -> Re
         authors.delete_many(doc! { "_id": 7 }).await?;
     }
 
+    site.until_stored().await?;
     let found = ask(site.headwater, &format!("changes --since {since}")).await?;
     let incident = found["incidents"][0]["id"]
         .as_str()
@@ -86,6 +88,7 @@ async fn a_transaction_stays_whole_and_a_rare_row_is_left(site: &Site<'_>) -> Re
         ensure!(collection.count_documents(doc! { "state": "public" }).await? == 60);
     }
 
+    site.until_stored().await?;
     let again = text(site.headwater, &format!("changes --since {since}")).await?;
     ensure!(again.contains("ncident 1, undone"), "{again}");
     Ok(())
