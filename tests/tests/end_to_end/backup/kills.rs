@@ -17,6 +17,8 @@ use headwater_tests::{
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::setup::fail_point::FailPoint;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
     Daemon,
@@ -91,9 +93,15 @@ impl<'a> Stage<'a> {
         self.headwater.start_agent().await
     }
 
-    /// Waits for the phase, kills the process in it, and restarts it. Returns whether the kill was within the phase, and a
-    /// watch that begins with the kill.
-    async fn strike(&mut self, watch: &mut LogWatch, aim: Aim) -> Result<(bool, LogWatch)> {
+    /// Waits for the phase, kills the process in it, and restarts it. Returns whether the kill was within the phase.
+    async fn strike(&mut self, watch: &mut LogWatch, aim: Aim) -> Result<bool> {
+        let hit = self.kill(watch, aim).await?;
+        self.restart(aim.victim).await?;
+        Ok(hit)
+    }
+
+    /// Like [`Stage::strike`], without the restart.
+    async fn kill(&mut self, watch: &mut LogWatch, aim: Aim) -> Result<bool> {
         watch.until_logged(aim.begins).await?;
         tokio::time::sleep(Duration::from_millis(self.random.gen_range(0..=aim.within_ms))).await;
         match aim.victim {
@@ -101,15 +109,17 @@ impl<'a> Stage<'a> {
             Victim::Agent => self.headwater.agent()?.kill()?,
         }
         let hit = watch.is_between(aim.begins, aim.ends)?;
-        let after = self.watch()?;
-        match aim.victim {
-            Victim::Daemon => self.headwater.start_daemon().await?,
-            Victim::Agent => self.headwater.start_agent().await?,
-            Victim::Both => self.headwater.start_quickstart(&self.source.uri(), "default").await?,
-        }
         let outcome = if hit { "hit" } else { "too late" };
         eprintln!("{:?} killed after {:?}: {outcome}", aim.victim, aim.begins);
-        Ok((hit, after))
+        Ok(hit)
+    }
+
+    async fn restart(&mut self, victim: Victim) -> Result<()> {
+        match victim {
+            Victim::Daemon => self.headwater.start_daemon().await,
+            Victim::Agent => self.headwater.start_agent().await,
+            Victim::Both => self.headwater.start_quickstart(&self.source.uri(), "default").await,
+        }
     }
 
     /// Kills during initial syncs, until each phase was hit once. `watch` began before the first of them.
@@ -121,7 +131,7 @@ impl<'a> Stage<'a> {
             }
             let mut missed = Vec::new();
             for aim in aims {
-                if !self.strike(&mut watch, aim).await?.0 {
+                if !self.strike(&mut watch, aim).await? {
                     missed.push(aim.sooner());
                 }
             }
@@ -143,7 +153,7 @@ impl<'a> Stage<'a> {
             if aim.begins.starts_with("image") {
                 self.headwater.json(&["snapshot", "take", "default"]).await?;
             }
-            if self.strike(&mut watch, aim).await?.0 {
+            if self.strike(&mut watch, aim).await? {
                 hits += 1;
             } else {
                 aim = aim.sooner();
@@ -156,8 +166,8 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Restores the present state of the source to a server, and kills during that. A slow proxy keeps the restore from
-    /// ending before the last kill. It must continue each time, and the result must equal the source.
+    /// Restores the present state of the source to a server, and kills during that. A slow proxy spreads the kills over
+    /// the documents. The restore must continue each time, and the result must equal the source.
     async fn strike_restore(&mut self, env: &TestEnvironment, at: Ts, victim: Victim) -> Result<()> {
         let spec = ReplicaSetSpec::single().not_replayable();
         let target = env.replica_set(spec).await?;
@@ -175,25 +185,44 @@ impl<'a> Stage<'a> {
             "--verify",
             "--yes",
         ];
+        // The restore cannot end before the last kill.
+        let collection = format!("{}.c0", filler_data::DATABASE);
+        let index_build = FailPoint::block(target.client(), "createIndexes", &collection).await?;
+        let progress_file = env.path().join("restore.txt");
+        let mut progress = LogWatch::from_now(&progress_file)?;
         let follower = tokio::process::Command::from(self.headwater.command(what))
             .kill_on_drop(true)
             .stdout(std::process::Stdio::piped())
-            .stderr(std::process::Stdio::piped())
+            .stderr(std::fs::File::create(&progress_file)?)
             .spawn()?;
+
+        // Only a command that knows the number of its restore can follow it through a kill.
+        progress.until_logged(" %").await?;
+        let first = aim(victim, "restore step=", "restore ended", 20);
+        ensure!(
+            self.strike(&mut watch, first).await?,
+            "the restore ended before {first:?}"
+        );
+
+        // The watch goes on, since a late kill leaves a cursor beyond the next count.
         for (begins, within_ms) in [
-            // Not "restore begins": then the command may not have its answer yet, and not know the number of the restore.
-            ("restore step=", 20),
             ("restore step=documents documents=1", 200),
             ("restore step=documents", 400),
-            ("restore step=indexes", 5),
         ] {
             let aim = aim(victim, begins, "restore ended", within_ms);
-            let (hit, after) = self.strike(&mut watch, aim).await?;
-            ensure!(hit, "the restore was over before {aim:?} could be struck");
-            watch = after;
+            ensure!(self.kill(&mut watch, aim).await?, "the restore ended before {aim:?}");
+            watch = self.watch()?;
+            self.restart(victim).await?;
         }
+
+        let last = aim(victim, "restore step=indexes", "restore ended", 5);
+        ensure!(self.kill(&mut watch, last).await?, "the restore ended before {last:?}");
+        index_build.clear().await?;
+        watch = self.watch()?;
+        self.restart(victim).await?;
+
         let followed = follower.wait_with_output().await?;
-        let said = String::from_utf8_lossy(&followed.stderr);
+        let said = progress.seen()?;
         ensure!(
             followed.status.success(),
             "{said}\n{}",

@@ -14,8 +14,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
-use super::setup::{FailPoint, command, contents_of, follow, protect, until_reached};
+use super::setup::{command, contents_of, follow, protect, until_reached};
 use crate::setup::case::{json, run, says, server};
+use crate::setup::fail_point::FailPoint;
 use crate::sharding::points_in_time::load::Load;
 
 #[derive(Clone, Copy, Debug)]

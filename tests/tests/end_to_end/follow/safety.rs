@@ -11,10 +11,10 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::setup::{
-    FailPoint, MARKS, Pair, command, contents_of, delete, follow, order, raise_orders, shop_of, until_alert,
-    until_reached,
+    MARKS, Pair, command, contents_of, delete, follow, order, raise_orders, shop_of, until_alert, until_reached,
 };
 use crate::setup::case::{Case, count, fill, login, names, run, says, server};
+use crate::setup::fail_point::FailPoint;
 
 /// The last point in time before the loss that a restore shows.
 fn before_the_loss(restore: &Value) -> Result<Ts> {

@@ -105,33 +105,6 @@ pub fn raise_orders(by: i32) -> Document {
     update("orders", doc! {}, doc! { "$inc": { "n": by } })
 }
 
-/// A server's fail point `failCommand`, while it is on.
-pub struct FailPoint<'a> {
-    server: &'a Client,
-    earlier_hits: i64,
-}
-
-impl<'a> FailPoint<'a> {
-    pub async fn set(server: &'a Client, data: Document) -> Result<FailPoint<'a>> {
-        let on = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": data };
-        let reply = run(server, "admin", on).await?;
-        let count = reply.get_i32("count").map(i64::from);
-        let earlier_hits = count.or_else(|_| reply.get_i64("count"))?;
-        Ok(FailPoint { server, earlier_hits })
-    }
-
-    pub async fn until_hit(&self) -> Result<()> {
-        let wait =
-            doc! { "waitForFailPoint": "failCommand", "timesEntered": self.earlier_hits + 1, "maxTimeMS": 120_000 };
-        run(self.server, "admin", wait).await.map(drop)
-    }
-
-    pub async fn clear(self) -> Result<()> {
-        let off = doc! { "configureFailPoint": "failCommand", "mode": "off" };
-        run(self.server, "admin", off).await.map(drop)
-    }
-}
-
 /// A protected source with a target.
 pub struct Pair {
     pub target: ReplicaSet,

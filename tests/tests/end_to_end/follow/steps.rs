@@ -6,8 +6,9 @@ use headwater_tests::verification::instant_of;
 use headwater_tests::{Process, until};
 use mongodb::Client;
 
-use super::setup::{FailPoint, MARKS, Pair, contents_of, delete, raise_orders, update, uuid_of};
+use super::setup::{MARKS, Pair, contents_of, delete, raise_orders, update, uuid_of};
 use crate::setup::case::{count, fill, names, run, says};
+use crate::setup::fail_point::FailPoint;
 
 /// Everything with this date has expired. The source keeps it, since its TTL monitor is off.
 const LONG_AGO: DateTime = DateTime::from_millis(1_600_000_000_000);

@@ -14,6 +14,8 @@ use headwater_tests::{Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, TestEnvir
 use mongodb::{Client, Collection};
 use proxy::{Gates, Proxy};
 
+use crate::setup::held_fsync::HeldFsync;
+
 const ASKING: &str = "asking the source for documents the scan missed";
 
 /// Begins an initial sync that misses documents, and returns a watch once the scan is running. The end of the scan is held
@@ -180,7 +182,8 @@ async fn many_large_missing_documents_are_fetched_and_fetched_again_after_kills(
         let text = format!("{n} is large ").repeat(300_000);
         large.insert_one(doc! { "_id": n, "hole": true, "text": text }).await?;
     }
-    let mut headwater = env.headwater()?;
+    let images = HeldFsync::new(&env)?;
+    let mut headwater = images.apply_to(env.headwater()?, "/images/")?;
     let (proxy, mut watch) = begin(&mut headwater, &source, &large).await?;
     large
         .update_many(doc! { "hole": true }, doc! { "$set": { "seen": true } })
@@ -194,10 +197,13 @@ async fn many_large_missing_documents_are_fetched_and_fetched_again_after_kills(
     // The documents that the agent has fetched are held back by the proxy, and are lost with the agent.
     headwater.agent()?.kill()?;
     headwater.start_agent_at(proxy.address()).await?;
-    proxy.open(|gates| gates.documents_may_arrive = true);
     watch.until_logged(ASKING).await?;
+    // The validation ends by storing an image.
+    images.hold()?;
+    proxy.open(|gates| gates.documents_may_arrive = true);
     watch.until_logged("initial sync: validating").await?;
     headwater.daemon()?.kill()?;
+    images.release()?;
     ensure!(
         watch.is_between("initial sync: validating", "initial sync: complete")?,
         "killed too late"

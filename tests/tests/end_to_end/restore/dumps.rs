@@ -10,6 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
 use crate::setup::case::{Case, count, fill, json, mode, mongorestore, says};
+use crate::setup::held_fsync::HeldFsync;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_dump_cannot_express_is_an_omission_everywhere() -> Result<()> {
@@ -134,16 +135,18 @@ async fn a_hangup_leaves_no_partial_dump_and_is_ignored_under_nohup() -> Result<
     let mut case = Case::new().await?;
     filler_data::fill(case.source.client(), 4000, 10_000).await?;
     case.protect().await?;
+    let last_step = HeldFsync::new(&case.env)?;
+    case.headwater = last_step.apply_to(case.headwater, ".partial")?;
     for (before, is_ignored) in [("true", false), ("trap '' HUP", true)] {
+        last_step.hold()?;
         let dump = case.path("dump")?;
         let mut restore = started(&case, before, &["--to-dir", &dump]).await?;
         let partial = std::path::PathBuf::from(format!("{dump}.partial"));
-        // `until` would look too seldom for a dump that takes a moment.
+        // With the pauses of `until`, the signal would seldom come while documents arrive.
         while !partial.exists() {
             ensure!(restore.try_wait()?.is_none(), "the dump ended before the signal");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        case.headwater.daemon()?.freeze()?;
         let id = restore.id().context("it has ended")?;
         Command::new("sh")
             .args(["-c", &format!("kill -HUP {id}")])
@@ -155,7 +158,7 @@ async fn a_hangup_leaves_no_partial_dump_and_is_ignored_under_nohup() -> Result<
             })
             .await?;
         }
-        case.headwater.daemon()?.resume()?;
+        last_step.release()?;
         ensure!(restore.wait().await?.success() == is_ignored);
         ensure!(std::fs::exists(&dump)? == is_ignored && !partial.exists());
     }

@@ -5,8 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::verification::{restore_into, until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use serde_json::Value;
+
+use crate::setup::fail_point::FailPoint;
 
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
@@ -164,21 +166,17 @@ async fn a_target_with_a_member_down_gets_its_indexes_too() -> Result<()> {
 async fn a_restore_without_its_target_shows_why_it_waits_blocks_no_other_and_can_be_cancelled() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (source, headwater) = backed_up(&env).await?;
-    filler_data::fill(source.client(), 12_000, 8192).await?;
-    let filled = source.mark("filled").await?;
-    until_stored(&headwater, filled).await?;
-    let instant = filled.to_string();
+    let now = source.mark("now").await?;
+    until_stored(&headwater, now).await?;
+    let instant = now.to_string();
     let single = || ReplicaSetSpec::single().not_replayable();
     let (mut gone, other) = (env.replica_set(single()).await?, env.replica_set(single()).await?);
     let uri = gone.uri();
     let arguments = ["restore", "default", "--at", &instant, "--to-uri", &uri, "--yes"];
+    let client = gone.client().clone();
+    let inserts = FailPoint::block(&client, "insert", "shop.orders").await?;
     let meanwhile = async {
-        let loaded = gone
-            .client()
-            .database(filler_data::DATABASE)
-            .collection::<Document>("c0");
-        let begun = || async { Ok((loaded.estimated_document_count().await? > 0).then_some(())) };
-        until("documents at the target", begun).await?;
+        inserts.until_hit().await?;
         gone.member_mut(0).kill()?;
         let held_up = |shown: &Value| {
             let why = shown["error"].as_str()?;

@@ -10,6 +10,8 @@ use headwater_tests::bank::truth::Routing;
 use headwater_tests::{Cluster, Headwater, ReplicaSet, ReplicaSetSpec, Router, TestEnvironment, Transaction, until};
 use serde_json::Value;
 
+use crate::setup::fail_point::FailPoint;
+
 const ACCOUNTS: &str = "bank.accounts";
 const BUCKETS: &str = "bank.system.buckets.readings";
 const EACH: i64 = 12;
@@ -348,18 +350,11 @@ async fn comes_back(spec: ReplicaSetSpec) -> Result<()> {
         .to_vec();
     arguments.extend(targets(&new));
     let command = headwater.command(arguments);
+    let inserts = FailPoint::block(new.shard(1).client(), "insert", ACCOUNTS).await?;
     let interrupt = async {
-        let running = |list: &Value| {
-            let restores = list.as_array()?.iter();
-            restores
-                .filter(|restore| restore["state"] == "running")
-                .map(|_| ())
-                .next()
-        };
-        headwater
-            .until("the restore to begin", &["restores", "list"], running)
-            .await?;
+        inserts.until_hit().await?;
         headwater.daemon()?.kill()?;
+        inserts.clear().await?;
         headwater.start_daemon().await
     };
     let (made, interrupted) = tokio::join!(Headwater::end(command), interrupt);

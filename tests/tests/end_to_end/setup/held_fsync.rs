@@ -1,0 +1,46 @@
+//! Keeps work from ending before a test has interrupted it, by holding the fsync of its result.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use headwater_tests::{Headwater, TestEnvironment};
+
+use super::shop::text;
+
+/// A library for `LD_PRELOAD`, and the file that switches it on.
+pub struct HeldFsync {
+    library: PathBuf,
+    switch: PathBuf,
+}
+
+impl HeldFsync {
+    /// Compiles the library. It holds nothing yet.
+    pub fn new(env: &TestEnvironment) -> Result<HeldFsync> {
+        let library = env.path().join("held_fsync.so");
+        let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/setup/held_fsync.c");
+        let compiled = Command::new("cc")
+            .args(["-shared", "-fPIC", code, "-o", text(&library)?])
+            .status()?;
+        ensure!(compiled.success(), "cannot compile {code}");
+
+        let switch = env.path().join("hold-fsync");
+        Ok(HeldFsync { library, switch })
+    }
+
+    /// Applies to the processes that start from now on, and to the paths that contain `part`.
+    pub fn apply_to(&self, headwater: Headwater, part: &str) -> Result<Headwater> {
+        Ok(headwater
+            .with_env("LD_PRELOAD", text(&self.library)?)
+            .with_env("HELD_PATH", part)
+            .with_env("HELD_WHILE", text(&self.switch)?))
+    }
+
+    pub fn hold(&self) -> Result<()> {
+        Ok(std::fs::write(&self.switch, "")?)
+    }
+
+    pub fn release(&self) -> Result<()> {
+        Ok(std::fs::remove_file(&self.switch)?)
+    }
+}
