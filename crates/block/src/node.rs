@@ -128,11 +128,16 @@ impl Leaf {
         self.raw.slice(value as usize..end as usize)
     }
 
+    /// Key and value of record `at`, which must be below `len`, as borrowed slices.
+    #[inline]
+    pub fn record_bytes(&self, at: usize) -> (&[u8], &[u8]) {
+        let [key, value, end] = self.spans[at];
+        self.raw[key as usize..end as usize].split_at((value - key) as usize)
+    }
+
     /// Key and value of each record.
     pub fn records(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let record =
-            |&[key, value, end]: &[u32; 3]| self.raw[key as usize..end as usize].split_at((value - key) as usize);
-        self.spans.iter().map(record)
+        (0..self.len()).map(|at| self.record_bytes(at))
     }
 
     /// The first record whose key is at or after `key`.

@@ -48,6 +48,15 @@ impl<K: AsRef<[u8]>> HeapKey<K> {
     }
 }
 
+impl HeapKey<Vec<u8>> {
+    /// Replaces the key, and keeps its memory.
+    #[inline]
+    pub fn set(&mut self, key: &[u8]) {
+        self.start = key_start(key);
+        key.clone_into(&mut self.bytes);
+    }
+}
+
 /// Where a document or a key is in its buffer.
 pub type Span = Range<u32>;
 

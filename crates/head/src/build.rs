@@ -16,6 +16,8 @@
 //! One merge takes at most [`limits::MERGE_FAN_IN`] runs. So memory is bounded for any collection: by the slices of the runs
 //! being built, or by one node per level of each run being merged. Merges leave blocks behind that nothing refers to.
 
+mod interleave;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -270,11 +272,15 @@ impl Builder {
         range: &KeyRange,
         yield_budget: &mut YieldBudget,
     ) -> Result<(), HeadError> {
-        let interleaves = runs.len() > OVERLAPPING_RUNS_MAX;
-        let expected = if interleaves { Expected::All } else { Expected::Some };
-        let mut cursors = tree::cursors(&self.blocks, runs.iter(), range.start.as_ref(), expected);
+        let from = range.start.as_ref();
+        if runs.len() > OVERLAPPING_RUNS_MAX {
+            let cursors = tree::cursors(&self.blocks, runs.iter(), from, Expected::Interleaved);
+            return interleave::merge(cursors, range, writer).await;
+        }
+
+        let mut cursors = tree::cursors(&self.blocks, runs.iter(), from, Expected::Some);
         // The first subtree of a cursor may begin before the range, and must not be taken whole.
-        if interleaves || range.start.is_some() {
+        if from.is_some() {
             try_join_all(cursors.iter_mut().map(Cursor::descend)).await?;
         }
 

@@ -16,7 +16,7 @@ use headwater_block::sort::HeapKey;
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Hole, Position};
 
-/// With more runs than this, as in an initial sync, a heap finds the next one faster than a look at each.
+/// With more runs than this, as in a deep stack of layers, a heap finds the next one faster than a look at each.
 const LINEAR_SEARCH_RUNS_MAX: usize = 12;
 
 /// One sorted run. `M` is the type of the values that a run in memory holds.

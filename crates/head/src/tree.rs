@@ -64,10 +64,9 @@ pub(crate) fn cursors<'a>(
     expected: Expected,
 ) -> Vec<Cursor> {
     let total: u64 = roots.clone().map(|root| root.bytes).sum();
-    let of_others = if matches!(expected, Expected::All) {
-        Expected::All
-    } else {
-        Expected::Some
+    let of_others = match &expected {
+        Expected::Listed(_) => Expected::Some,
+        same => same.clone(),
     };
 
     let cursor = |(root, expected): (&Root, Expected)| {

@@ -9,7 +9,27 @@ use headwater_model::BlockId;
 use crate::objects::StoreError;
 
 /// Blocks that are being read, in the order in which they were requested.
-pub type Reading = Pin<Box<dyn Future<Output = Vec<Option<Bytes>>> + Send + Sync>>;
+pub type Reading<Block = Bytes> = Pin<Box<dyn Future<Output = Vec<Option<Block>>> + Send + Sync>>;
+
+/// A block that has arrived, and may still have to be decompressed and verified.
+pub struct Fetched(Box<dyn FnOnce() -> Option<Bytes> + Send + Sync>);
+
+impl Fetched {
+    pub(crate) fn new(open: impl FnOnce() -> Option<Bytes> + Send + Sync + 'static) -> Self {
+        Fetched(Box::new(open))
+    }
+
+    /// Wraps blocks that arrive verified.
+    pub fn from_reading(reading: Reading) -> Reading<Fetched> {
+        let wrap = |raw: Option<Bytes>| Some(Fetched::new(move || raw));
+        Box::pin(async move { reading.await.into_iter().map(wrap).collect() })
+    }
+
+    /// The verified bytes. After `None`, [`Blocks::get`] reads the block, or names the error.
+    pub fn open(self) -> Option<Bytes> {
+        (self.0)()
+    }
+}
 
 /// What blocks are read ahead for. Only the requests to the backing store depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +51,10 @@ pub trait Blocks: Send + Sync + 'static {
     /// [`Blocks::get`] then reads the block, or names the error.
     fn read_ahead(&self, _ids: Vec<BlockId>, _pattern: ReadPattern) -> Reading {
         Box::pin(std::future::ready(Vec::new()))
+    }
+    /// Like [`Blocks::read_ahead`] in bulk, but the store may leave decompression to the caller.
+    fn fetch_ahead(&self, ids: Vec<BlockId>) -> Reading<Fetched> {
+        Fetched::from_reading(self.read_ahead(ids, ReadPattern::Bulk))
     }
     /// Whether the block is stored, or waits for a flush.
     fn contains(&self, id: BlockId) -> bool;

@@ -47,7 +47,7 @@ use headwater_model::{BlockId, Epoch, limits};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::block_id::BlockNaming;
-use crate::blocks::{Blocks, ReadPattern, Reading};
+use crate::blocks::{Blocks, Fetched, ReadPattern, Reading};
 use crate::fence::Fence;
 use crate::layout;
 use crate::objects::{Objects, StoreError};
@@ -493,6 +493,11 @@ impl Blocks for PackStore {
         }
         let read = read_ahead::read(self.inner.clone(), self.host.clone(), ids, pattern);
         Box::pin(self.host.spawn(read).map(Result::unwrap_or_default))
+    }
+
+    fn fetch_ahead(&self, ids: Vec<BlockId>) -> Reading<Fetched> {
+        let fetch = read_ahead::fetch(self.inner.clone(), ids, ReadPattern::Bulk);
+        Box::pin(self.host.spawn(fetch).map(Result::unwrap_or_default))
     }
 
     /// Also marks the block as alive for a running groom.

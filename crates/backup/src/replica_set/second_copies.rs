@@ -13,7 +13,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
 use headwater_node::read_damage::{request_check, suspect, suspect_oplog};
-use headwater_store::blocks::{Blocks, ReadPattern, Reading};
+use headwater_store::blocks::{Blocks, Fetched, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogStore, OtherOplogs};
 use headwater_store::ownership;
@@ -188,6 +188,10 @@ impl Blocks for BlocksWithFallback {
 
     fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
         self.first.read_ahead(ids, pattern)
+    }
+
+    fn fetch_ahead(&self, ids: Vec<BlockId>) -> Reading<Fetched> {
+        self.first.fetch_ahead(ids)
     }
 
     fn contains(&self, id: BlockId) -> bool {

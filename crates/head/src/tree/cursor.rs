@@ -184,6 +184,14 @@ impl Cursor {
         }
     }
 
+    /// Like [`Cursor::record`], as borrowed slices.
+    pub(crate) fn record_bytes(&self) -> Option<(&[u8], &[u8])> {
+        match self.path.last() {
+            Some(Open::Leaf { leaf, at }) => Some(leaf.record_bytes(*at)),
+            _ => None,
+        }
+    }
+
     /// Skips the next record or subtree.
     pub fn skip(&mut self) {
         if let Some(Open::Leaf { at, .. } | Open::Interior { at, .. }) = self.path.last_mut() {

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
-use headwater_store::blocks::{Blocks, ReadPattern, Reading};
+use headwater_store::blocks::{Blocks, Fetched, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 
 use super::{Entry, Node};
@@ -31,6 +31,9 @@ pub enum Expected {
     Some,
     /// All from its position on.
     All,
+    /// The same, in turns with many other cursors. Their leaves together exceed the processor's cache, so each leaf stays
+    /// compressed until it is opened.
+    Interleaved,
     /// These, and few others before the last of them.
     Listed(Leaves),
 }
@@ -44,13 +47,15 @@ pub(super) struct ReadAhead {
     consumed: u64,
     /// Whether `known` is what is left of [`Expected::Listed`].
     is_listed: bool,
+    /// Whether the cursor has [`Expected::Interleaved`].
+    is_interleaved: bool,
     /// The next leaves. The first `requested` are those of `arrived`, then those of `batches`.
     known: Leaves,
     requested: usize,
     /// What is left of the last batch that was awaited. `None` stands for a leaf that it could not read.
-    arrived: VecDeque<Option<Bytes>>,
+    arrived: VecDeque<Option<Fetched>>,
     /// The running reads, each with the number of its leaves.
-    batches: VecDeque<(usize, Reading)>,
+    batches: VecDeque<(usize, Reading<Fetched>)>,
     /// The parents after the open one whose children are in `known`; without bytes if one could not be read.
     parents: VecDeque<(BlockId, Option<Bytes>)>,
 }
@@ -94,9 +99,10 @@ pub(crate) fn memory_of(leaf: &Entry) -> u64 {
 
 impl ReadAhead {
     pub(super) fn new(expected: Expected, max_window: u64) -> ReadAhead {
+        let is_interleaved = matches!(expected, Expected::Interleaved);
         // A reader that is known to go on starts with the full window, as if it had consumed enough for that.
         let (consumed, known) = match expected {
-            Expected::All => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
+            Expected::All | Expected::Interleaved => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
             Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * max_window, leaves),
             Expected::Some | Expected::Listed(_) => (0, Leaves::new()),
         };
@@ -104,6 +110,7 @@ impl ReadAhead {
             max_window,
             consumed,
             is_listed: !known.is_empty(),
+            is_interleaved,
             known,
             ..ReadAhead::default()
         }
@@ -126,6 +133,7 @@ impl ReadAhead {
                 // The cursor is not where it was expected, so reading ahead starts again from here.
                 *self = ReadAhead {
                     max_window: self.max_window,
+                    is_interleaved: self.is_interleaved,
                     consumed: if self.known.is_empty() { self.consumed } else { 0 },
                     known: ids_and_sizes(leaves).collect(),
                     ..ReadAhead::default()
@@ -139,7 +147,7 @@ impl ReadAhead {
 
         self.request(blocks, parents).await;
         self.consumed += leaves[0].bytes;
-        match self.take().await {
+        match self.take().await.and_then(Fetched::open) {
             Some(raw) => Ok(raw),
             None => blocks.get(id).await,
         }
@@ -159,8 +167,12 @@ impl ReadAhead {
         while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.max_window)) {
             if count > 0 {
                 let ids = self.known.range(self.requested..).take(count).map(|(id, _)| *id);
-                self.batches
-                    .push_back((count, blocks.read_ahead(ids.collect(), ReadPattern::Bulk)));
+                let reading = if self.is_interleaved {
+                    blocks.fetch_ahead(ids.collect())
+                } else {
+                    Fetched::from_reading(blocks.read_ahead(ids.collect(), ReadPattern::Bulk))
+                };
+                self.batches.push_back((count, reading));
                 self.requested += count;
             } else if !self.is_listed
                 && self.parents.len() < parents.len()
@@ -195,12 +207,12 @@ impl ReadAhead {
     }
 
     /// Removes the next leaf, and returns it if it was read.
-    async fn take(&mut self) -> Option<Bytes> {
+    async fn take(&mut self) -> Option<Fetched> {
         if self.arrived.is_empty()
             && let Some((count, reading)) = self.batches.front_mut()
         {
             self.arrived = reading.await.into();
-            self.arrived.resize(*count, None);
+            self.arrived.resize_with(*count, || None);
             self.batches.pop_front();
         }
 

@@ -97,6 +97,11 @@ impl TreeWriter {
         }
     }
 
+    /// The greatest key so far.
+    pub(crate) fn last_key(&self) -> Option<&[u8]> {
+        self.last.as_deref()
+    }
+
     /// Takes over a subtree of this level without reading it. Returns `false` if writing its records would give other
     /// blocks; then the caller must open it.
     pub async fn reuse(&mut self, level: u8, entry: &Entry) -> Result<bool, HeadError> {

@@ -13,7 +13,7 @@ use headwater_model::{BlockId, limits};
 
 use super::state::BlockState;
 use super::{Inner, format};
-use crate::blocks::ReadPattern;
+use crate::blocks::{Fetched, ReadPattern};
 
 /// Bytes of a pack that one request reads.
 #[derive(Debug, PartialEq)]
@@ -127,6 +127,13 @@ fn plan(extents: Vec<Extent>, pattern: ReadPattern, is_bucket: bool) -> (Vec<Ext
 
 /// See [`crate::blocks::Blocks::read_ahead`].
 pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>, pattern: ReadPattern) -> Vec<Option<Bytes>> {
+    let fetched = fetch(inner, ids, pattern).await;
+    let open_all = move || fetched.into_iter().map(|block| block?.open()).collect();
+    host.blocking(open_all).await
+}
+
+/// See [`crate::blocks::Blocks::fetch_ahead`].
+pub async fn fetch(inner: Arc<Inner>, ids: Vec<BlockId>, pattern: ReadPattern) -> Vec<Option<Fetched>> {
     let extents = {
         let state = inner.state();
         extents(ids.iter().map(|id| state.find(id)))
@@ -140,15 +147,17 @@ pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>, pattern: Rea
     });
     let stored: Vec<_> = reads.buffer_unordered(at_once).collect().await;
 
-    let unpack = move || {
-        let mut raws = vec![None; ids.len()];
-        for (position, block) in stored.into_iter().flatten() {
-            raws[position] = format::unpack_block(&inner.naming, ids[position], &block).ok();
-        }
-        inner.state().figures.blocks_read += raws.iter().flatten().count() as u64;
-        raws
-    };
-    host.blocking(unpack).await
+    let mut fetched = Vec::from_iter(ids.iter().map(|_| None));
+    for (position, block) in stored.into_iter().flatten() {
+        let id = ids[position];
+        let inner = inner.clone();
+        fetched[position] = Some(Fetched::new(move || {
+            let raw = format::unpack_block(&inner.naming, id, &block).ok()?;
+            inner.state().figures.blocks_read += 1;
+            Some(raw)
+        }));
+    }
+    fetched
 }
 
 #[cfg(test)]
