@@ -26,7 +26,7 @@ mod field;
 mod fixed;
 mod varying;
 
-pub use decode::{Decoder, decompress};
+pub use decode::{Decoder, Scratch, decompress};
 pub use encode::Encoder;
 
 /// What the encoding begins with. A frame of zstd never does.

@@ -4,11 +4,17 @@
 //! Only agents write columns, and a daemon decodes them and compares their checksum before it stores them. So a defect of the
 //! encoder cannot damage a backup.
 
+use std::cell::RefCell;
+
 use bytes::{BufMut, Bytes};
 
-use crate::columns::{Decoder, Encoder};
+use crate::columns::{Decoder, Encoder, Scratch};
 use crate::node::LeafInPlace;
 use crate::{columns, section};
+
+thread_local! {
+    static SCRATCH: RefCell<Scratch> = RefCell::default();
+}
 
 /// Compresses any block as a whole.
 pub fn pack(raw: &[u8]) -> Bytes {
@@ -57,8 +63,16 @@ pub fn unpack(stored: &Bytes) -> Option<Bytes> {
         return None;
     }
 
-    let streams = columns::decompress(&body, len)?;
-    let mut decoder = Decoder::new(&streams)?;
+    SCRATCH.with_borrow_mut(|scratch| {
+        let raw = join_columns(&body, len, scratch);
+        scratch.shrink();
+        raw
+    })
+}
+
+fn join_columns(body: &Bytes, len: usize, scratch: &mut Scratch) -> Option<Bytes> {
+    let streams = columns::decompress(body, len)?;
+    let mut decoder = Decoder::new(&streams, scratch)?;
     let mut leaf = LeafInPlace::new(len, Decoder::SLACK);
     for _ in 0..decoder.documents {
         leaf.document(|out| decoder.document(out))?;

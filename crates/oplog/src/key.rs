@@ -67,6 +67,15 @@ impl DocumentKey {
             return Ok(());
         }
 
+        // UUIDs come next: binary data of 16 bytes after a subtype.
+        if let Some([_, _, _, _, kind::BINARY, b'_', b'i', b'd', 0, 16, 0, 0, 0, id @ .., _]) =
+            document.first_chunk::<31>()
+        {
+            out.extend_from_slice(&[class(kind::BINARY), 0, 0, 0, 16]);
+            out.extend_from_slice(id);
+            return Ok(());
+        }
+
         let id = raw::id_of(document)?;
         write_key(out, id.kind, id.value, 0)
     }

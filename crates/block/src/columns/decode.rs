@@ -22,12 +22,27 @@ struct Field<'a> {
 #[repr(u8)]
 enum Column<'a> {
     /// The width of a value, and the values padded with zeros.
-    Fixed(u8, std::vec::IntoIter<[u8; SHORT]>),
+    Fixed(u8, std::slice::Iter<'a, [u8; SHORT]>),
     Strings(Values<'a>),
     Dictionary(Dictionary<'a>),
     Binary(Values<'a>),
     Documents,
     Arrays,
+}
+
+/// The values that a [`Scratch`] keeps memory for: 256 KiB, which is enough for most leaves.
+const KEPT_VALUES: usize = 16 << 10;
+
+/// Memory for the values of fixed width. One that is reused is still in the processor's cache.
+#[derive(Default)]
+pub struct Scratch(Vec<[u8; SHORT]>);
+
+impl Scratch {
+    /// Gives back what only an unusual leaf needs.
+    pub fn shrink(&mut self) {
+        self.0.truncate(KEPT_VALUES);
+        self.0.shrink_to(KEPT_VALUES);
+    }
 }
 
 /// Writes the documents of an encoding, one after the other.
@@ -58,18 +73,26 @@ impl<'a> Decoder<'a> {
     pub const SLACK: usize = 2 * SHORT;
 
     /// Reads the fields; `None` if they are damaged.
-    pub fn new(Streams { regular, random, text }: &'a Streams<Bytes>) -> Option<Self> {
+    pub fn new(Streams { regular, random, text }: &'a Streams<Bytes>, scratch: &'a mut Scratch) -> Option<Self> {
         let [regular, random, text] = [regular, random, text].map(|stream| &stream[..]);
         let mut from = Streams { regular, random, text };
         let documents = take_length(&mut from.regular)?;
         let tags = take_counted(&mut from.regular)?;
 
-        // Each value has a tag, so the number of tags bounds what damaged counts can make the columns allocate.
-        let mut budget = tags.len();
-        let fields = (0..*from.regular.split_off_first()?).map(|_| Field::decode(&mut from, &mut budget));
+        // Each value has a tag, so the number of tags bounds what the columns can take.
+        if scratch.0.len() < tags.len() {
+            scratch.0.resize(tags.len(), [0; SHORT]);
+        }
+        let mut values = &mut scratch.0[..tags.len()];
+
+        let count = usize::from(*from.regular.split_off_first()?);
+        let mut fields = Vec::with_capacity(count);
+        for _ in 0..count {
+            fields.push(Field::decode(&mut from, &mut values)?);
+        }
         Some(Decoder {
             documents,
-            fields: fields.collect::<Option<_>>()?,
+            fields,
             tags,
         })
     }
@@ -109,7 +132,7 @@ impl<'a> Decoder<'a> {
 
             at = match &mut field.column {
                 Column::Fixed(width, values) => {
-                    put(out, at, values.next()?)?;
+                    put(out, at, *values.next()?)?;
                     at + *width as usize
                 }
                 Column::Strings(values) => values.write_string(out, at)?,
@@ -124,16 +147,16 @@ impl<'a> Decoder<'a> {
 }
 
 impl<'a> Field<'a> {
-    fn decode(from: &mut Streams<&'a [u8]>, budget: &mut usize) -> Option<Self> {
+    fn decode(from: &mut Streams<&'a [u8]>, scratch: &mut &'a mut [[u8; SHORT]]) -> Option<Self> {
         let prefix_len = usize::from(*from.regular.split_off_first()?);
         let prefix = from.regular;
         let column = match Shape::of(from.regular.split_off(..prefix_len)?)? {
             Shape::Fixed(width) => {
-                let values = fixed::decode(from, width.into(), budget)?;
+                let values = fixed::decode(from, width.into(), scratch)?;
                 if prefix[0] == kind::BOOL && values.iter().any(|value| value[0] > 1) {
                     return None;
                 }
-                Column::Fixed(width, values.into_iter())
+                Column::Fixed(width, values.iter())
             }
             Shape::Text => match *from.regular.split_off_first()? {
                 0 => Column::Strings(Values::strings(from)?),

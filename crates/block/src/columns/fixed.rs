@@ -57,23 +57,30 @@ pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: us
     }
 }
 
-/// Takes a column, and returns its values padded with zeros. `budget` limits the values of all columns.
-pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Option<Vec<[u8; SHORT]>> {
+/// Takes a column, and returns its values padded with zeros. It takes their memory from the front of `scratch`.
+pub fn decode<'a>(
+    from: &mut Streams<&[u8]>,
+    width: usize,
+    scratch: &mut &'a mut [[u8; SHORT]],
+) -> Option<&'a [[u8; SHORT]]> {
     let count = take_length(&mut from.regular)?;
-    *budget = budget.checked_sub(count)?;
+    let values = scratch.split_off_mut(..count)?;
+    let encodings = from.regular.split_off(..width)?;
 
-    let mut values = vec![[0; SHORT]; count];
-    let mut constant = [0; SHORT];
-    for (at, encoding, planes) in runs(from.regular.split_off(..width)?) {
+    values.fill(constant_bytes(from.regular, encodings, count)?);
+    for (at, encoding, planes) in runs(encodings) {
         match encoding {
-            CONSTANT => constant[at] = *from.regular.split_off_first()?,
-            PLAIN | DIFFERENCES => {
-                // The mask lets one loop without a branch decode both encodings.
-                let previous_mask = if encoding == PLAIN { 0 } else { u8::MAX };
-                let mut previous = 0u8;
+            CONSTANT => from.regular = from.regular.get(1..)?,
+            PLAIN => {
                 for (value, byte) in values.iter_mut().zip(from.regular.split_off(..count)?) {
-                    previous = (previous & previous_mask).wrapping_add(*byte);
-                    value[at] = previous;
+                    value[at] = *byte;
+                }
+            }
+            DIFFERENCES => {
+                let mut sum = 0u8;
+                for (value, difference) in values.iter_mut().zip(from.regular.split_off(..count)?) {
+                    sum = sum.wrapping_add(*difference);
+                    value[at] = sum;
                 }
             }
             RANDOM => {
@@ -87,10 +94,20 @@ pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Op
             _ => return None,
         }
     }
-
-    let constant = u128::from_le_bytes(constant);
-    values.iter_mut().for_each(|value| set_bits(value, constant));
     Some(values)
+}
+
+/// What all `count` values have in common: the bytes of the constant planes, and zeros elsewhere.
+fn constant_bytes(mut planes: &[u8], encodings: &[u8], count: usize) -> Option<[u8; SHORT]> {
+    let mut constant = [0; SHORT];
+    for (byte, encoding) in constant.iter_mut().zip(encodings) {
+        match *encoding {
+            CONSTANT => *byte = *planes.split_off_first()?,
+            PLAIN | DIFFERENCES => planes = planes.get(count..)?,
+            _ => {}
+        }
+    }
+    Some(constant)
 }
 
 #[inline(always)]

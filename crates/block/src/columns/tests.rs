@@ -19,13 +19,17 @@ fn encoded(documents: &[Vec<u8>]) -> Option<Bytes> {
 
 fn decoded(encoded: &Bytes, most: usize) -> Option<Vec<Vec<u8>>> {
     let streams = decompress(encoded, most)?;
-    let (mut decoder, mut out) = (Decoder::new(&streams)?, vec![0xAA; most + Decoder::SLACK]);
+    let mut scratch = Scratch::default();
+    // The second decoder finds what the first has left there.
+    let documents = Decoder::new(&streams, &mut scratch)?.documents;
+    let mut decoder = Decoder::new(&streams, &mut scratch)?;
+    let mut out = vec![0xAA; most + Decoder::SLACK];
     let document = |_| {
         let len = decoder.document(&mut out)?;
         assert_eq!(validate::document(&out[..len]), Ok(()));
         Some(out[..len].to_vec())
     };
-    (0..Decoder::new(&streams)?.documents).map(document).collect()
+    (0..documents).map(document).collect()
 }
 
 /// The streams of an encoding, decompressed.
