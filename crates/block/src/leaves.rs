@@ -2,19 +2,15 @@
 
 use bytes::Bytes;
 
+use crate::boundary;
+use crate::compressor::LeafCompressor;
 use crate::node::{NodeBuffer, record_len};
 use crate::sort::Sorted;
-use crate::stored::ColumnPacker;
-use crate::{boundary, columns, stored};
-
-/// One leaf in so many is compressed both by columns and as a whole, which costs 2 %. The following ones get the way
-/// that was better.
-const TRIAL_EVERY: u64 = 64;
 
 /// A leaf as an agent sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackedLeaf {
-    /// Its bytes, see [`stored`].
+    /// Its bytes, see [`crate::stored`].
     pub stored: Bytes,
     /// [`checksum`] of its raw bytes.
     pub checksum: u64,
@@ -57,7 +53,7 @@ pub struct LeafWriter {
     bytes: usize,
     /// The key of the last document that was added.
     last_key: Vec<u8>,
-    compression: Compression,
+    compressor: LeafCompressor,
     /// The length of the first key of the open leaf.
     first_key_len: usize,
     /// The length of its last key.
@@ -73,11 +69,7 @@ impl Default for LeafWriter {
             starts: Vec::new(),
             bytes: 0,
             last_key: Vec::new(),
-            compression: Compression {
-                written: 0,
-                by_columns: true,
-                columns: ColumnPacker::default(),
-            },
+            compressor: LeafCompressor::default(),
             first_key_len: 0,
             last_key_len: 0,
             finished: Vec::new(),
@@ -141,7 +133,7 @@ impl LeafWriter {
         }
 
         let raw = self.leaf.as_node();
-        let stored = self.compression.compress(raw, &self.starts);
+        let stored = self.compressor.compress(raw, &self.starts);
         let checksum = checksum(raw);
         self.finished.push(Finished {
             stored_bytes: stored.len() + self.first_key_len + self.last_key_len,
@@ -152,38 +144,5 @@ impl LeafWriter {
 
         self.starts.clear();
         self.leaf.clear();
-    }
-}
-
-/// Chooses how the leaves of one collection are compressed.
-struct Compression {
-    written: u64,
-    by_columns: bool,
-    columns: ColumnPacker,
-}
-
-impl Compression {
-    fn compress(&mut self, raw: &[u8], starts: &[usize]) -> Bytes {
-        // A single document seldom repeats its names.
-        if starts.len() == 1 || raw.len() > columns::MAX_BYTES {
-            return stored::pack(raw);
-        }
-
-        self.written += 1;
-        // The first trial waits for some leaves, so that small collections never pay for one.
-        let is_trial = self.written % TRIAL_EVERY == TRIAL_EVERY / 8;
-        if !self.by_columns && !is_trial {
-            return stored::pack(raw);
-        }
-        let Some(columns) = self.columns.pack(raw, starts) else {
-            return stored::pack(raw);
-        };
-        if !is_trial {
-            return columns;
-        }
-
-        let whole = stored::pack(raw);
-        self.by_columns = columns.len() < whole.len();
-        if self.by_columns { columns } else { whole }
     }
 }

@@ -21,6 +21,7 @@
 
 pub mod boundary;
 mod columns;
+pub mod compressor;
 pub mod leaves;
 pub mod list;
 pub mod node;

@@ -140,6 +140,12 @@ impl Leaf {
         (0..self.len()).map(|at| self.record_bytes(at))
     }
 
+    /// Where each document begins in the leaf; `None` unless all records are those of [`NodeBuffer::document`].
+    pub(crate) fn document_starts(&self) -> Option<Vec<usize>> {
+        let are_documents = self.records().all(|(_, value)| value.first() == Some(&PLAIN_DOCUMENT));
+        are_documents.then(|| self.spans.iter().map(|[_, value, _]| *value as usize + 1).collect())
+    }
+
     /// The first record whose key is at or after `key`.
     pub fn seek(&self, key: &[u8]) -> usize {
         self.spans

@@ -1,7 +1,7 @@
 //! A block as it lies in a pack: its raw length (u32, little-endian), then a body. A body of that length is the block itself. A
 //! shorter one is a frame of zstd, or columns.
 //!
-//! Only agents write columns, and a daemon decodes them and compares their checksum before it stores them. So a defect of the
+//! Only an initial sync writes columns, and a daemon decodes and compares them before it stores them. So a defect of the
 //! encoder cannot damage a backup.
 
 use std::cell::RefCell;

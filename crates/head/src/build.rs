@@ -89,12 +89,21 @@ pub struct SortedRun {
 #[derive(Clone)]
 pub struct Builder {
     blocks: Arc<dyn Blocks>,
+    allows_columns: bool,
 }
 
 impl Builder {
     /// Writes to `blocks`.
     pub fn new(blocks: Arc<dyn Blocks>) -> Self {
-        Builder { blocks }
+        Builder {
+            blocks,
+            allows_columns: false,
+        }
+    }
+
+    /// Lets merges store leaves by columns, as agents do. Every daemon must be able to read those.
+    pub fn allow_columns(&mut self) {
+        self.allows_columns = true;
     }
 
     /// Makes a run of these slices of one part; all of them are held in memory. If a document comes twice, the later
@@ -257,6 +266,10 @@ impl Builder {
         }
 
         let mut writer = TreeWriter::new(self.blocks.clone());
+        if self.allows_columns {
+            writer.allow_columns();
+        }
+
         let mut yield_budget = YieldBudget::default();
         for group in groups {
             self.merge_into(&mut writer, group, range, &mut yield_budget).await?;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_block::compressor::LeafCompressor;
 use headwater_model::BlockId;
 
 use crate::objects::StoreError;
@@ -45,6 +46,10 @@ pub enum ReadPattern {
 pub trait Blocks: Send + Sync + 'static {
     /// Stores a block unless it exists already. Durable only after [`Blocks::flush`].
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError>;
+    /// Like [`Blocks::put`], but the store may compress the leaf by columns.
+    async fn put_leaf(&self, raw: Bytes, _compressor: &mut LeafCompressor) -> Result<BlockId, StoreError> {
+        self.put(raw).await
+    }
     /// Reads and verifies a block.
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError>;
     /// Begins to read and verify blocks in the background. Any of them may be absent from the result, which may also end early;

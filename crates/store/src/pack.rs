@@ -40,6 +40,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use headwater_block::compressor::LeafCompressor;
 use headwater_host::Host;
 use headwater_host::memory_pool::MemoryPool;
 use headwater_host::spawn::Task;
@@ -383,6 +384,39 @@ impl PackStore {
         self.inner.check_fence().await
     }
 
+    /// Adds a block to the open pack. Only a new one is compressed.
+    async fn put_with(&self, raw: Bytes, compress: impl FnOnce(&Bytes) -> Bytes) -> Result<BlockId, StoreError> {
+        self.require_writer()?;
+        if raw.len() > limits::BLOCK_MAX_BYTES {
+            let detail = format!(
+                "a block of {} bytes exceeds the limit of {}",
+                raw.len(),
+                limits::BLOCK_MAX_BYTES
+            );
+            return Err(StoreError::refused("a block", detail));
+        }
+
+        let id = self.inner.naming.id(&raw);
+        let waiting = {
+            let mut state = self.inner.state();
+            state.forget_lost_block(&id);
+            if state.contains(&id) {
+                return Ok(id);
+            }
+            state.closed_count()
+        };
+        if waiting > self.settings.packs_in_flight + self.settings.packs_failed {
+            self.flush_pending().await?;
+        }
+
+        let stored = compress(&raw);
+        let closed = self.inner.state().add(id, stored, self.settings.pack_bytes);
+        if let Some(closed) = closed {
+            self.launch(closed).await;
+        }
+        Ok(id)
+    }
+
     fn require_writer(&self) -> Result<(), StoreError> {
         match self.inner.epoch {
             Some(_) => Ok(()),
@@ -438,35 +472,11 @@ impl PackStore {
 #[async_trait]
 impl Blocks for PackStore {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
-        self.require_writer()?;
-        if raw.len() > limits::BLOCK_MAX_BYTES {
-            let detail = format!(
-                "a block of {} bytes exceeds the limit of {}",
-                raw.len(),
-                limits::BLOCK_MAX_BYTES
-            );
-            return Err(StoreError::refused("a block", detail));
-        }
+        self.put_with(raw, |raw| headwater_block::stored::pack(raw)).await
+    }
 
-        let id = self.inner.naming.id(&raw);
-        let waiting = {
-            let mut state = self.inner.state();
-            state.forget_lost_block(&id);
-            if state.contains(&id) {
-                return Ok(id);
-            }
-            state.closed_count()
-        };
-        if waiting > self.settings.packs_in_flight + self.settings.packs_failed {
-            self.flush_pending().await?;
-        }
-
-        let stored = headwater_block::stored::pack(&raw);
-        let closed = self.inner.state().add(id, stored, self.settings.pack_bytes);
-        if let Some(closed) = closed {
-            self.launch(closed).await;
-        }
-        Ok(id)
+    async fn put_leaf(&self, raw: Bytes, compressor: &mut LeafCompressor) -> Result<BlockId, StoreError> {
+        self.put_with(raw, |raw| compressor.compress_verified(raw)).await
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_block::compressor::LeafCompressor;
 use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::retention;
 use headwater_model::{BlockId, Incarnation, Optime, ReplicaSetId};
@@ -159,6 +160,10 @@ struct BlocksWithFallback {
 impl Blocks for BlocksWithFallback {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
         self.first.put(raw).await
+    }
+
+    async fn put_leaf(&self, raw: Bytes, compressor: &mut LeafCompressor) -> Result<BlockId, StoreError> {
+        self.first.put_leaf(raw, compressor).await
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {

@@ -19,7 +19,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::owner::{COMPACTING, Role};
-use headwater_model::{CollectionUuid, Namespace, limits};
+use headwater_model::{CollectionUuid, Feature, Namespace, limits};
 use headwater_node::work::WorkError;
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::slices::SMALL_COLLECTIONS;
@@ -88,9 +88,14 @@ impl InitialSyncMerge {
         let Some((begin, metas)) = sync.begun().await? else {
             return Ok(None);
         };
+
+        let mut builder = Builder::new(blocks(set));
+        if set.ctx.control.state().has(Feature::LeafSlices) {
+            builder.allow_columns();
+        }
         Ok(Some(InitialSyncMerge {
             host: set.ctx.host.clone(),
-            builder: Builder::new(blocks(set)),
+            builder,
             sync: sync.clone(),
             begin,
             metas: metas.into_iter().map(|meta| (meta.uuid, Arc::new(meta))).collect(),
@@ -362,6 +367,46 @@ mod tests {
                 .unwrap();
             assert_eq!(head.collection(COLLECTION).unwrap().documents(), documents);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn interleaved_runs_give_the_same_layer_by_columns_once_every_daemon_reads_those() {
+        let mut results = Vec::new();
+        for is_raised in [false, true] {
+            let set = registered().await;
+            if is_raised {
+                raise_level(&set, headwater_cluster::Level::SECOND).await;
+            }
+            set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
+            let sync = set.stores(header(&set).incarnation).await.unwrap().sync;
+            let InitialSyncMerge {
+                host, builder, metas, ..
+            } = InitialSyncMerge::open(&set, &sync).await.unwrap().unwrap();
+
+            let mut runs = Vec::new();
+            for number in 0..10 {
+                let ids = (i64::from(number)..40_000).step_by(10);
+                let payload = ids
+                    .flat_map(|id| bson::rawdoc! { "_id": id, "n": id * 7 }.into_bytes())
+                    .collect();
+                runs.push(
+                    builder
+                        .run(&metas[&COLLECTION], &[SlicePayload { number, payload }])
+                        .await
+                        .unwrap(),
+                );
+            }
+            blocks(&set).flush().await.unwrap();
+
+            let runs = merge_interleaved(&host, &builder, runs).await.unwrap();
+            let root = builder.merge(runs).await.unwrap().layer.unwrap().root;
+            blocks(&set).flush().await.unwrap();
+            assert_eq!(root.records, 40_000);
+            assert!(set.repository.blocks().verify().await.unwrap().is_empty());
+            results.push((root, set.repository.blocks().stats().stored_bytes));
+        }
+        assert_eq!(results[0].0, results[1].0);
+        assert!(results[1].1 < results[0].1, "{results:?}");
     }
 
     fn arrived(part: u32, slices: u32, done: bool) -> Arrived {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_block::boundary;
+use headwater_block::compressor::LeafCompressor;
 use headwater_block::node::{Entry, NodeBuffer, record_len};
 use headwater_model::limits;
 use headwater_store::blocks::Blocks;
@@ -27,6 +28,8 @@ pub struct TreeWriter {
     levels: Vec<Unfinished>,
     /// The greatest key so far. Copying a key costs less than sharing it.
     last: Option<Vec<u8>>,
+    /// Present if leaves may be stored by columns.
+    compressor: Option<Box<LeafCompressor>>,
 }
 
 /// A node that is being filled, with the totals of all records below it.
@@ -68,7 +71,13 @@ impl TreeWriter {
             blocks,
             levels: vec![Unfinished::new(0)],
             last: None,
+            compressor: None,
         }
+    }
+
+    /// Lets the store compress the following leaves by columns.
+    pub(crate) fn allow_columns(&mut self) {
+        self.compressor.get_or_insert_default();
     }
 
     /// Adds a record; its key must be greater than all before.
@@ -181,7 +190,12 @@ impl TreeWriter {
         loop {
             let done = std::mem::replace(&mut self.levels[level], Unfinished::new(level));
             sealed &= done.last_sealed;
-            let id = self.blocks.put(done.node.finish()).await?;
+            let raw = done.node.finish();
+            let id = match &mut self.compressor {
+                Some(compressor) if level == 0 => self.blocks.put_leaf(raw, compressor).await?,
+                _ => self.blocks.put(raw).await?,
+            };
+
             let entry = Entry {
                 last: match &self.last {
                     Some(last) if level == 0 => Bytes::copy_from_slice(last),
