@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use headwater_oplog::raw::kind;
 
-use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, copy, item_name, put};
+use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, copy, item_name, load_short, put};
 use super::varying::{Dictionary, Values};
 use super::{MAGIC, fixed};
 use crate::section::{self, take_counted, take_length};
@@ -16,6 +16,16 @@ struct Field<'a> {
     prefix: &'a [u8],
     prefix_len: usize,
     column: Column<'a>,
+}
+
+/// A field of a document with a prefix of at most [`SHORT`] bytes and values of a fixed width. Most elements belong to such a
+/// field, so they have a loop of their own. For any other field, this has no values.
+#[derive(Default)]
+struct ShortField<'a> {
+    prefix: [u8; SHORT],
+    prefix_len: u8,
+    element_len: u8,
+    values: std::slice::Iter<'a, [u8; SHORT]>,
 }
 
 /// The values of a field that are left. `repr(u8)` gives the enum an explicit discriminant, so a `match` is one jump.
@@ -50,6 +60,8 @@ pub struct Decoder<'a> {
     /// How many documents the encoding claims to have.
     pub documents: usize,
     fields: Vec<Field<'a>>,
+    /// By their tags.
+    short_fields: Vec<ShortField<'a>>,
     tags: &'a [u8],
 }
 
@@ -87,12 +99,17 @@ impl<'a> Decoder<'a> {
 
         let count = usize::from(*from.regular.split_off_first()?);
         let mut fields = Vec::with_capacity(count);
+        let mut short_fields = Vec::with_capacity(1 + count);
+        short_fields.push(ShortField::default());
         for _ in 0..count {
-            fields.push(Field::decode(&mut from, &mut values)?);
+            let mut field = Field::decode(&mut from, &mut values)?;
+            short_fields.push(field.take_if_short());
+            fields.push(field);
         }
         Some(Decoder {
             documents,
             fields,
+            short_fields,
             tags,
         })
     }
@@ -104,11 +121,35 @@ impl<'a> Decoder<'a> {
         self.write_elements::<false>(out, 0, 0)
     }
 
+    /// Writes elements to `out[at..]` while they belong to a [`ShortField`], and returns where they end.
+    #[inline(always)]
+    fn write_short_elements(&mut self, out: &mut [u8], mut at: usize) -> Option<usize> {
+        // Local variables stay in registers.
+        let fields = &mut self.short_fields[..];
+        let mut tags = self.tags;
+        while let Some((tag, later_tags)) = tags.split_first()
+            && let Some(field) = fields.get_mut(usize::from(*tag))
+            && let Some(value) = field.values.next()
+        {
+            let element = out.get_mut(at..at + 2 * SHORT)?;
+            put(element, 0, field.prefix)?;
+            put(element, field.prefix_len.into(), *value)?;
+            at += usize::from(field.element_len);
+            tags = later_tags;
+        }
+        self.tags = tags;
+        Some(at)
+    }
+
     /// Writes the next document or array to `out[start..]`, and returns where it ends.
     fn write_elements<const ARRAY: bool>(&mut self, out: &mut [u8], start: usize, depth: usize) -> Option<usize> {
         let mut at = start + 4;
         let mut position = 0;
         loop {
+            if !ARRAY {
+                at = self.write_short_elements(out, at)?;
+            }
+
             let tag = *self.tags.split_off_first()?;
             if tag == END {
                 put(out, at, [END])?;
@@ -147,6 +188,19 @@ impl<'a> Decoder<'a> {
 }
 
 impl<'a> Field<'a> {
+    /// Moves the values to a [`ShortField`], if this is one.
+    fn take_if_short(&mut self) -> ShortField<'a> {
+        match &mut self.column {
+            Column::Fixed(width, values) if (2..=SHORT).contains(&self.prefix_len) => ShortField {
+                prefix: load_short(self.prefix).to_le_bytes(),
+                prefix_len: self.prefix_len as u8,
+                element_len: self.prefix_len as u8 + *width,
+                values: std::mem::take(values),
+            },
+            _ => ShortField::default(),
+        }
+    }
+
     fn decode(from: &mut Streams<&'a [u8]>, scratch: &mut &'a mut [[u8; SHORT]]) -> Option<Self> {
         let prefix_len = usize::from(*from.regular.split_off_first()?);
         let prefix = from.regular;

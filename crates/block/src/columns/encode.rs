@@ -17,6 +17,8 @@ struct Field<'a> {
     /// The bits of `start` that belong to the prefix.
     start_mask: u128,
     shape: Shape,
+    /// The length of each element, if the values have a fixed width and `start` has the whole prefix.
+    short_len: Option<u8>,
     /// The field that followed it last. Documents of one collection are alike, so it is tried first.
     next: u8,
     /// The fields within it, in the order in which they appeared.
@@ -32,6 +34,10 @@ impl<'a> Field<'a> {
             start: load_short(prefix),
             start_mask: mask(prefix.len()),
             shape,
+            short_len: match shape {
+                Shape::Fixed(width) if prefix.len() <= SHORT => Some(prefix.len() as u8 + width),
+                _ => None,
+            },
             next: END,
             inner: Vec::new(),
             offsets,
@@ -102,6 +108,23 @@ impl<'a> Splitter<'a> {
         let mut position = 0;
 
         while *rest.first()? != END {
+            // Most elements are short and were guessed right, and need none of the steps below.
+            let guess = &mut self.fields[tag as usize];
+            if !ARRAY
+                && let Some(len) = guess.short_len
+                && let Some(start) = rest.first_chunk()
+                && u128::from_le_bytes(*start) & guess.start_mask == guess.start
+            {
+                previous_tag = tag;
+                tag = guess.next;
+                guess
+                    .offsets
+                    .push((self.raw.len() - rest.len() + guess.prefix.len()) as u32);
+                self.tags.push(previous_tag);
+                rest = rest.get(len.into()..)?;
+                continue;
+            }
+
             if !self.fields[tag as usize].is_prefix_of(rest) {
                 tag = self.find_or_add_field(rest, outer, depth)?;
                 self.fields[previous_tag as usize].next = tag;

@@ -68,6 +68,11 @@ impl Shape {
 /// The name of the item at a position of an array, with its final zero, as a little-endian number; and its length.
 #[inline]
 pub fn item_name(mut position: u32) -> (u128, usize) {
+    // Most arrays are short.
+    if position < 10 {
+        return (u128::from(b'0' + position as u8), 2);
+    }
+
     let mut name = 0;
     let mut len = 1;
     loop {

@@ -85,10 +85,11 @@ pub fn decode<'a>(
             }
             RANDOM => {
                 let bytes = from.random;
-                let mask = mask(planes);
                 from.random = bytes.get(count * planes..)?;
-                for (number, value) in values.iter_mut().enumerate() {
-                    set_bits(value, (load_short(&bytes[number * planes..]) & mask) << (8 * at));
+                // The random bytes of numbers are mostly the lowest. With a constant 0, the loop needs no shift of 128 bits.
+                match at {
+                    0 => set_random_planes(values, bytes, 0, planes),
+                    _ => set_random_planes(values, bytes, at, planes),
                 }
             }
             _ => return None,
@@ -110,9 +111,14 @@ fn constant_bytes(mut planes: &[u8], encodings: &[u8], count: usize) -> Option<[
     Some(constant)
 }
 
+/// Sets `planes` bytes of each value, from its byte `at` on. They must be zero.
 #[inline(always)]
-fn set_bits(value: &mut [u8; SHORT], bits: u128) {
-    *value = (u128::from_le_bytes(*value) | bits).to_le_bytes();
+fn set_random_planes(values: &mut [[u8; SHORT]], bytes: &[u8], at: usize, planes: usize) {
+    let mask = mask(planes);
+    for (number, value) in values.iter_mut().enumerate() {
+        let bits = (load_short(&bytes[number * planes..]) & mask) << (8 * at);
+        *value = (u128::from_le_bytes(*value) | bits).to_le_bytes();
+    }
 }
 
 /// The planes that are stored together: the first of them, their encoding and their number.
