@@ -5,7 +5,7 @@ use headwater_oplog::raw::kind;
 
 use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, UUID_LENGTH, item_name, load_short, mask};
 use super::{MAGIC, fixed, varying};
-use crate::section::{self, take_length};
+use crate::section::{self, Backoff, take_length};
 
 /// The most values of a field whose memory is kept: those of a usual leaf of the smallest documents.
 const KEPT_OFFSETS: usize = 2048;
@@ -57,6 +57,7 @@ pub struct Encoder {
     tags: Vec<u8>,
     offsets: Vec<Vec<u32>>,
     streams: Streams<Vec<u8>>,
+    random_backoff: Backoff,
 }
 
 /// Finds the fields of one leaf.
@@ -87,15 +88,20 @@ impl Encoder {
 
         let Streams { regular, random, text } = &self.streams;
         out.put_slice(&MAGIC);
-        for stream in [regular, random, text] {
-            let at = out.len();
-            out.put_u32_le(0);
-            section::compress(out, stream);
-            let len = (out.len() - at - 4) as u32;
-            out[at..at + 4].copy_from_slice(&len.to_le_bytes());
-        }
+        put_counted(out, |out| section::compress(out, regular));
+        put_counted(out, |out| self.random_backoff.compress(out, random));
+        put_counted(out, |out| section::compress(out, text));
         Some(())
     }
+}
+
+/// Appends what `write` appends, after its length.
+fn put_counted(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let at = out.len();
+    out.put_u32_le(0);
+    write(out);
+    let len = (out.len() - at - 4) as u32;
+    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
 }
 
 impl<'a> Splitter<'a> {
