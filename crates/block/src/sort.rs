@@ -177,7 +177,8 @@ impl Window {
             });
         }
 
-        let index = sort_index(index, &keys);
+        let mut index = sort_index(index, &keys);
+        let keys = keys_in_order(&mut index, keys);
         let remaining = 0..index.len();
         let memory = memory + keys.len() + size_of_val(&index[..]);
         let piece = Arc::new(IndexedPiece {
@@ -275,6 +276,21 @@ fn sort_index(index: Vec<IndexEntry>, keys: &[u8]) -> Vec<IndexEntry> {
         sorted.extend(copies.map(|copies| index[position(&copies[0])].clone()));
     }
     sorted
+}
+
+/// Rearranges the keys like their index, while they are in the processor's cache. A merge then reads them straight through.
+fn keys_in_order(index: &mut [IndexEntry], keys: Vec<u8>) -> Vec<u8> {
+    if index.is_sorted_by_key(|entry| entry.key.start) {
+        return keys;
+    }
+
+    let mut ordered = Vec::with_capacity(keys.len());
+    for entry in index {
+        let start = ordered.len() as u32;
+        ordered.extend_from_slice(spanned(&keys, &entry.key));
+        entry.key = start..ordered.len() as u32;
+    }
+    ordered
 }
 
 /// Merges sorted pieces into runs. Pieces mostly overlap at their ends only, so a run is found by bisection.
