@@ -13,7 +13,8 @@ use futures::stream::FuturesUnordered;
 use headwater_host::Transport;
 use openraft::ServerState;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::network::Peer;
 use super::settings::Settings;
@@ -24,8 +25,8 @@ use crate::records::nodes::NodeId;
 /// A reason not to stand for election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pause {
-    /// This member led before its restart, and another may have been elected meanwhile.
-    Restarted,
+    /// This member led until a moment ago, and another shall have the first chance.
+    Yielding,
     /// It hands its leadership over.
     HandingOver,
     /// No majority has answered it since it last stood.
@@ -41,6 +42,9 @@ pub(crate) struct Elections {
     /// The longest election timeout.
     timeout: Duration,
     pauses: Mutex<BTreeSet<Pause>>,
+    /// The end of [`Pause::Yielding`].
+    yields_until: Mutex<Instant>,
+    has_yielded: Notify,
 }
 
 impl Elections {
@@ -52,6 +56,8 @@ impl Elections {
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
             timeout: Duration::from_millis(settings.election_max_ms),
             pauses: Mutex::default(),
+            yields_until: Mutex::new(Instant::now()),
+            has_yielded: Notify::new(),
         }
     }
 
@@ -67,15 +73,37 @@ impl Elections {
         self.raft.runtime_config().elect(pauses.is_empty());
     }
 
-    /// Ends the pause after a restart, and pauses after each candidacy, until Raft ends.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let has_restarted = self.pauses.lock().contains(&Pause::Restarted);
-        if has_restarted {
-            // A follower would wait as long.
-            sleep(self.timeout).await;
-            self.resume(Pause::Restarted);
-        }
+    /// Leaves the next election to the others, for so many of the longest election timeouts.
+    pub(crate) fn yield_for(&self, timeouts: u32) {
+        *self.yields_until.lock() = Instant::now() + timeouts * self.timeout;
+        self.pause(Pause::Yielding);
+        self.has_yielded.notify_one();
+    }
 
+    /// Begins and ends the pauses that depend on time and on other members, until Raft ends.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.pause_after_candidacies() => {}
+            () = self.end_yielding() => {}
+        }
+    }
+
+    async fn end_yielding(&self) {
+        loop {
+            self.has_yielded.notified().await;
+            let deadline = *self.yields_until.lock();
+            sleep_until(deadline).await;
+
+            // If it has yielded again meanwhile, a notification is waiting.
+            let latest = self.yields_until.lock();
+            if *latest == deadline {
+                self.resume(Pause::Yielding);
+            }
+        }
+    }
+
+    async fn pause_after_candidacies(&self) {
         let mut metrics = self.raft.server_metrics();
         let mut last_candidacy = None;
         loop {

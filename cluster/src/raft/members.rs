@@ -31,6 +31,10 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(15);
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const CALL_PATIENCE: Duration = Duration::from_secs(60);
 
+/// A former leader has the longest log, so it would win again if it stood first. The others need up to three election timeouts:
+/// for its lease, for a candidacy that only learns the newest term, and for one that wins. It leaves them twice that.
+const TIMEOUTS_AFTER_HANDOVER: u32 = 6;
+
 /// An argument of openraft's `change_membership`: a node that loses its vote leaves the cluster altogether.
 const KEEP_AS_LEARNERS: bool = false;
 
@@ -177,9 +181,10 @@ impl Members {
         }
     }
 
-    /// Lets this member lead again, after [`Members::disable_elections`].
+    /// Lets this member lead again, some time after [`Members::disable_elections`].
     pub(crate) fn enable_elections(&self) {
         self.raft.runtime_config().heartbeat(true);
+        self.elections.yield_for(TIMEOUTS_AFTER_HANDOVER);
         self.elections.resume(Pause::HandingOver);
     }
 

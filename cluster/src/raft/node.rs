@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::Raft;
 use super::disk::Disk;
-use super::elections::{Elections, Pause};
+use super::elections::Elections;
 use super::error::ControlError;
 use super::log_store::LogStore;
 use super::mail::{ProposerMessage, ReplySender};
@@ -76,7 +76,8 @@ impl Node {
 
         let elections = Arc::new(Elections::new(raft.clone(), id, &settings));
         if has_resigned {
-            elections.pause(Pause::Restarted);
+            // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
+            elections.yield_for(1);
         }
         let election_task = host.spawn(elections.clone().run());
 

@@ -152,6 +152,47 @@ async fn members_that_were_all_isolated_elect_a_leader_once_two_reach_each_other
     trio.converge(2).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_unreachable_leader_that_steps_down_while_it_writes_is_not_elected_again() {
+    /// Each member draws its timeout once, so one may always be the first to stand.
+    fn with_timeout<const MS: u64>(settings: Settings) -> Settings {
+        Settings {
+            election_min_ms: MS,
+            election_max_ms: MS + 1,
+            ..settings
+        }
+    }
+    let quickest = NodeId(3);
+    let mut trio = Trio::start(with_timeout::<500>).await;
+    trio.kill(quickest, 1);
+    trio.settings = with_timeout::<320>;
+    trio.boot(quickest).await;
+
+    let (leader, _) = trio.submit(add_key(0)).await;
+    trio.converge(1).await;
+    if leader != quickest {
+        let supporter = NodeId(3 - leader.0);
+        trio.members[&quickest]
+            .control
+            .replace_leader(leader, &[supporter])
+            .await;
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(trio.submit(add_key(1)).await.0, quickest);
+
+    // Nobody can call it any more, but it still calls the others.
+    trio.network.leave(quickest.0);
+    let control = &trio.members[&quickest].control;
+    let writing = async {
+        for _ in 0..200 {
+            control.submit(add_key(1)).await.ok();
+            tokio::time::sleep(Duration::from_millis(30)).await;
+        }
+    };
+    tokio::join!(control.step_down(), writing);
+    assert_ne!(trio.submit(add_key(2)).await.0, quickest);
+}
+
 /// A network over which a call and its answer take 100 ms each, as between continents.
 struct Far(Arc<dyn Transport>);
 
