@@ -191,10 +191,14 @@ impl Builder {
         let mut subtrees = try_join_all(sample.map(|root| self.children(root))).await?.concat();
         subtrees.sort();
 
+        let bytes: u64 = roots.iter().map(|root| root.bytes).sum();
+        let count =
+            (bytes / limits::MERGED_RANGE_MIN_BYTES).clamp(limits::MERGED_RANGES as u64, limits::MERGED_RANGES_MAX);
+
         // A range ends with the subtree at which the running sum of bytes passes the next equal share of the total.
         let total = subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>();
         // Dividing by more than the total keeps the last byte in the last range, and avoids a division by zero.
-        let range_at = |bytes: u64| bytes * limits::MERGED_RANGES as u64 / (total + 1);
+        let range_at = |bytes: u64| bytes * count / (total + 1);
         let mut bounds = Vec::new();
         let mut bytes_before = 0;
         for (last_key, bytes) in &subtrees {

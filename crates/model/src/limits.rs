@@ -168,8 +168,12 @@ pub const PENDING_CHANGES_MAX_BYTES: usize = 8 * MIB;
 pub const BUILD_RUN_SLICES: u32 = 4;
 /// Runs of an initial sync that are built at once.
 pub const BUILD_RUNS_AT_ONCE: usize = 2;
-/// Ranges of keys in which interleaved runs are merged at once. Each takes a core, and 32 MiB for [`MERGE_FAN_IN`] runs.
+/// Ranges of keys in which interleaved runs are merged at once. Each takes a core, and at most 32 MiB for [`MERGE_FAN_IN`] runs.
 pub const MERGED_RANGES: usize = 4;
+/// Ranges are only roughly equal. So a large collection has more than are merged at once, and no core idles during a long last one.
+pub const MERGED_RANGES_MAX: u64 = 16;
+/// The least bytes for each further range. A range begins by decoding a leaf of every run, which is a twentieth of this.
+pub const MERGED_RANGE_MIN_BYTES: u64 = 80 * MIB as u64;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
 /// Collections that the validation reads at once, so that thousands of small ones do not each wait for the store.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::{self, FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::owner::{COMPACTING, Role};
@@ -277,14 +277,17 @@ async fn merge_interleaved(host: &Host, builder: &Builder, runs: Vec<SortedRun>)
         return Ok(runs);
     }
 
-    let tasks = Vec::from_iter(ranges.into_iter().map(|range| {
+    let tasks = stream::iter(ranges).map(|range| {
         let builder = builder.clone();
         let runs = runs.clone();
         host.spawn_watched(async move { builder.merge_range(runs, range).await })
-    }));
+    });
+    let mut tasks = tasks.buffer_unordered(limits::MERGED_RANGES);
+
+    // The results do not overlap, so their order does not matter.
     let mut merged = Vec::new();
-    for task in tasks {
-        merged.push(task.await??);
+    while let Some(run) = tasks.next().await {
+        merged.push(run??);
     }
     Ok(merged)
 }

@@ -279,6 +279,8 @@ fn interleaved_runs_are_merged_in_ranges_of_similar_size() {
         let records = Vec::from_iter(merged.iter().map(|run| run.root.as_ref().unwrap().records));
         assert!(records.iter().all(|records| *records < 25_000), "{records:?}");
         assert_eq!(records.iter().sum::<u64>(), 50_000);
+        // The tasks of the ranges may end in any order.
+        merged.reverse();
         let root = builder.merge(merged).await.unwrap().layer.map(|layer| layer.root);
         assert_eq!(root, at_once(&documents, false, 6000).await);
     });
