@@ -1,19 +1,27 @@
 //! Compression with zstd. Each thread reuses its contexts, as the manual of zstd recommends: creating one costs more than
 //! decompressing a small block.
+//!
+//! zstd has two stages. It replaces repeated bytes by *matches*, and gives the remaining bytes a *Huffman code*, in which frequent
+//! values are short. The second stage is left out where it gains little.
+
+mod entropy;
 
 use std::cell::RefCell;
 use std::io;
 
 use zstd::bulk::{Compressor, Decompressor};
-use zstd::zstd_safe::CParameter;
+use zstd::zstd_safe::{CParameter, ParamSwitch};
 
 /// The default of zstd is 3. Level 1 is twice as fast on documents and only a few per cent larger, and compression must slow down
 /// neither reading the source nor writing blocks.
 const LEVEL: i32 = 1;
 
-/// The shortest match that level 1 looks for in files. In inputs of the size of a block it would take 5 or 6 bytes, which makes
-/// text 3 to 5 % smaller and takes 10 to 25 % longer.
-const MIN_MATCH: u32 = 7;
+/// Makes the search for matches advance by three bytes instead of two, which saves a tenth of the time. At this level, zstd uses its
+/// parameter `targetLength` for that.
+const SEARCH_ACCELERATION: u32 = 2;
+/// The shortest match that is looked for. One byte less than level 1 takes for files makes up for what the quicker search misses.
+/// With 5 bytes, the time that it saves would be lost again.
+const MIN_MATCH: u32 = 6;
 
 /// Inputs of up to this size, such as the streams of a leaf's columns, get a hash table of [`SMALL_HASH_LOG`].
 const SMALL_INPUT_BYTES: usize = 32 << 10;
@@ -23,28 +31,81 @@ const SMALL_HASH_LOG: u32 = 12;
 /// Leaves the size of the table to zstd.
 const DEFAULT_HASH_LOG: u32 = 0;
 
+/// The least input whose bytes are sampled. A sample takes about 1 % of the time that compressing so much does.
+const SAMPLED_MIN_BYTES: usize = 128 << 10;
+/// An input is *noisy* if a Huffman code alone would leave this share of it, or more. Text has about 0.6, and programs 0.7.
+const NOISY_MIN_RATIO: f64 = 0.85;
+/// By how much the estimate of that share may be too low. It is about 0.99 for random bytes.
+const RATIO_TOLERANCE: f64 = 0.02;
+
 thread_local! {
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
+/// The stages of zstd that run.
+#[derive(Clone, Copy)]
+enum Stages {
+    Both,
+    MatchesOnly,
+}
+
 fn compressor() -> io::Result<Compressor<'static>> {
     let mut compressor = Compressor::new(LEVEL)?;
+    compressor.set_parameter(CParameter::TargetLength(SEARCH_ACCELERATION))?;
     compressor.set_parameter(CParameter::MinMatch(MIN_MATCH))?;
     Ok(compressor)
 }
 
-fn choose_hash_table(compressor: &mut Compressor<'_>, input_bytes: usize) -> io::Result<()> {
+/// Sets the parameters that differ from input to input.
+fn prepare(compressor: &mut Compressor<'_>, input_bytes: usize, stages: Stages) -> io::Result<()> {
     let hash_log = if input_bytes <= SMALL_INPUT_BYTES {
         SMALL_HASH_LOG
     } else {
         DEFAULT_HASH_LOG
     };
-    compressor.set_parameter(CParameter::HashLog(hash_log))
+    compressor.set_parameter(CParameter::HashLog(hash_log))?;
+
+    // Left to itself, zstd would never use a Huffman code with an accelerated search.
+    let huffman_code = match stages {
+        Stages::Both => ParamSwitch::Enable,
+        Stages::MatchesOnly => ParamSwitch::Disable,
+    };
+    compressor.set_parameter(CParameter::LiteralCompressionMode(huffman_code))
 }
 
 /// Appends bytes compressed. Returns `false` and appends nothing if that would not make them shorter.
+///
+/// Files often consist of compressed parts and some text. Matches alone then give nearly the same size, in two thirds of the time,
+/// and decompress twice as fast. Arrays of floats are noisy too, but have no matches, so they get a second attempt.
 pub fn append(out: &mut Vec<u8>, raw: &[u8]) -> bool {
+    let Some(huffman_ratio) = huffman_ratio_if_noisy(raw) else {
+        return append_with(out, raw, Stages::Both);
+    };
+
+    let before = out.len();
+    let is_shorter = append_with(out, raw, Stages::MatchesOnly);
+    let stored_bytes = if is_shorter { out.len() - before } else { raw.len() };
+    let matches_ratio = stored_bytes as f64 / raw.len() as f64;
+    if matches_ratio <= huffman_ratio + RATIO_TOLERANCE {
+        return is_shorter;
+    }
+
+    out.truncate(before);
+    append_with(out, raw, Stages::Both)
+}
+
+/// The share of a large and noisy input that a Huffman code alone would leave; `None` for any other input.
+fn huffman_ratio_if_noisy(raw: &[u8]) -> Option<f64> {
+    if raw.len() < SAMPLED_MIN_BYTES {
+        return None;
+    }
+
+    let ratio = entropy::bits_per_byte(raw) / 8.0;
+    (ratio >= NOISY_MIN_RATIO).then_some(ratio)
+}
+
+fn append_with(out: &mut Vec<u8>, raw: &[u8], stages: Stages) -> bool {
     let before = out.len();
     out.reserve_exact(raw.len());
     let mut end = io::Cursor::new(std::mem::take(out));
@@ -57,7 +118,7 @@ pub fn append(out: &mut Vec<u8>, raw: &[u8]) -> bool {
             Some(compressor) => compressor,
             None => cached.insert(compressor()?),
         };
-        choose_hash_table(compressor, raw.len())?;
+        prepare(compressor, raw.len(), stages)?;
         compressor.compress_to_buffer(raw, &mut end)
     });
     *out = end.into_inner();
@@ -101,11 +162,55 @@ mod tests {
         assert_eq!(self::packed(&raw), by_a_new_thread.unwrap());
     }
 
+    fn packed_with(raw: &[u8], stages: Stages) -> Vec<u8> {
+        let mut out = Vec::new();
+        assert!(append_with(&mut out, raw, stages));
+        out
+    }
+
+    fn noise(len: usize) -> Vec<u8> {
+        let mut noise = vec![0; len];
+        blake3::Hasher::new().finalize_xof().fill(&mut noise);
+        noise
+    }
+
+    #[test]
+    fn only_a_noisy_input_that_gains_from_matches_goes_without_a_huffman_code() {
+        let random = noise(SAMPLED_MIN_BYTES);
+        let words = ["river ", "spring ", "stone ", "mill ", "bridge ", "water ", "valley "];
+        let text: Vec<u8> = random
+            .iter()
+            .flat_map(|byte| words[usize::from(*byte) % words.len()].bytes())
+            .collect();
+        let picture_with_text = [&random[..], &text[..SAMPLED_MIN_BYTES / 2]].concat();
+        let floats: Vec<u8> = random
+            .as_chunks()
+            .0
+            .iter()
+            .flat_map(|bytes| (i32::from_le_bytes(*bytes) as f32).to_le_bytes())
+            .collect();
+
+        for (raw, is_noisy, stages) in [
+            (picture_with_text, true, Stages::MatchesOnly),
+            (floats, true, Stages::Both),
+            (text, false, Stages::Both),
+        ] {
+            assert_eq!(huffman_ratio_if_noisy(&raw).is_some(), is_noisy);
+            let packed = packed(&raw);
+            assert!(packed == packed_with(&raw, stages));
+            assert!(decompress(&packed, raw.len()).unwrap() == raw);
+        }
+    }
+
+    #[test]
+    fn text_without_repetition_gets_a_huffman_code() {
+        let digits: Vec<u8> = noise(10_000).iter().map(|byte| b'0' + byte % 8).collect();
+        assert!(packed(&digits).len() < digits.len() / 2);
+    }
+
     #[test]
     fn what_packing_makes_no_shorter_is_left_to_the_caller() {
-        let mut noise = [0; 1000];
-        blake3::Hasher::new().finalize_xof().fill(&mut noise);
-        for raw in [&[][..], b"a", &noise] {
+        for raw in [&[][..], b"a", &noise(1000), &noise(SAMPLED_MIN_BYTES)] {
             let mut out = b"before".to_vec();
             assert!(!append(&mut out, raw));
             assert_eq!(out, b"before");
