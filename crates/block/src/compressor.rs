@@ -6,9 +6,11 @@ use crate::node::Node;
 use crate::stored::ColumnPacker;
 use crate::{columns, stored};
 
-/// One leaf in so many is compressed both by columns and as a whole, which costs 2 %. The following ones get the way
-/// that was better.
-const TRIAL_EVERY: u64 = 64;
+/// One leaf in so many is compressed both by columns and as a whole, which costs half a per cent. The following ones get the
+/// way that was better.
+const TRIAL_EVERY: u64 = 256;
+/// The number of the leaf with the first trial. It waits for some leaves, so that small collections never pay for one.
+const FIRST_TRIAL: u64 = 8;
 
 /// Compresses the leaves of one collection that is not capped.
 pub struct LeafCompressor {
@@ -52,8 +54,7 @@ impl LeafCompressor {
         }
 
         self.written += 1;
-        // The first trial waits for some leaves, so that small collections never pay for one.
-        let is_trial = self.written % TRIAL_EVERY == TRIAL_EVERY / 8;
+        let is_trial = self.written % TRIAL_EVERY == FIRST_TRIAL;
         if !self.by_columns && !is_trial {
             return stored::pack(raw);
         }

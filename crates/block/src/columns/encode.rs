@@ -9,6 +9,8 @@ use crate::section::{self, Backoff, take_length};
 
 /// The most values of a field whose memory is kept: those of a usual leaf of the smallest documents.
 const KEPT_OFFSETS: usize = 2048;
+/// The fields for which a leaf has room beyond those of the leaf before it, since optional ones come and go.
+const SPARE_FIELDS: usize = 8;
 
 struct Field<'a> {
     prefix: &'a [u8],
@@ -74,9 +76,12 @@ impl Encoder {
     /// Appends the encoding of the documents that begin at these offsets of `raw`. `None`, with nothing appended, if they have
     /// more than 255 fields, a rare type, or are not valid.
     pub fn encode(&mut self, out: &mut Vec<u8>, raw: &[u8], starts: &[usize]) -> Option<()> {
+        // The last leaf has left a vector for each of its fields, and this one mostly has as many.
+        let mut fields = Vec::with_capacity(1 + self.offsets.len() + SPARE_FIELDS);
+        fields.push(Field::new(&[END], Shape::Document, Vec::new()));
         let mut splitter = Splitter {
             raw,
-            fields: vec![Field::new(&[END], Shape::Document, Vec::new())],
+            fields,
             tags: std::mem::take(&mut self.tags),
             spare: &mut self.offsets,
         };

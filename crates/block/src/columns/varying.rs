@@ -98,7 +98,7 @@ fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
 /// long or too many.
 fn build_dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
     const FREE: u8 = u8::MAX;
-    let mut entries = Vec::<u128>::new();
+    let mut entries = Vec::<u128>::with_capacity(2 * ENTRIES_AHEAD);
     let mut numbers = Vec::with_capacity(offsets.len());
     let mut slots = [FREE; 1 << SLOT_BITS];
 
