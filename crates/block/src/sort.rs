@@ -1,7 +1,8 @@
 //! Sorts scanned documents by their keys within a window.
 //!
 //! The natural order of a collection is often nearly the order of `_id`: concurrent writers insert ascending ids. A window
-//! that is larger than this disorder gives all documents in order. Otherwise the keys begin again at a lower one now and then.
+//! that is larger than this disorder gives all documents in order. Otherwise the keys begin again at a lower one now and then:
+//! a *restart*. The daemon has to merge what lies between restarts, so the window keeps them rare.
 //!
 //! The window holds *pieces*, such as the replies of a server, each with a sorted index. With the pieces `[1 2 5]` and `[3 6 7]`,
 //! [`Window::take_oldest`] gives `1 2 3 5`: everything up to the last key of the oldest piece. `6 7` wait for the next call.
@@ -114,6 +115,14 @@ struct PieceRange {
 }
 
 impl PieceRange {
+    fn least_key(&self) -> Option<&[u8]> {
+        Some(self.piece.key(self.remaining.clone().next()?))
+    }
+
+    fn greatest_key(&self) -> Option<&[u8]> {
+        Some(self.piece.key(self.remaining.clone().next_back()?))
+    }
+
     /// The key after so many quarters of those that are left.
     fn quartile(&self, quarters: usize) -> Option<&[u8]> {
         let at = self.remaining.clone().nth(quarters * self.remaining.len() / 4)?;
@@ -126,6 +135,10 @@ impl PieceRange {
 pub struct Window {
     held: VecDeque<PieceRange>,
     bytes: usize,
+    /// The key of the last document that was taken. No key is empty.
+    last_taken: Vec<u8>,
+    /// How many of the pieces were here already at the last restart.
+    held_since_restart: usize,
 }
 
 /// Documents in the order of their keys. Of several with one key, only the last of the scan is there.
@@ -201,25 +214,49 @@ impl Window {
         self.bytes
     }
 
-    /// Removes the oldest piece: takes its documents, and those of other pieces that belong before or between them.
+    /// Removes the oldest piece: takes its documents, and those of other pieces that belong before or between them. If the
+    /// disorder exceeds the window, it takes all documents, since otherwise nearly every call would be a restart.
     pub fn take_oldest(&mut self) -> Sorted {
         let oldest = self.held.front().cloned();
         if let Some(held) = &oldest {
             held.piece.prefetch();
         }
-        let greatest = oldest
-            .as_ref()
-            .and_then(|held| Some(held.piece.key(held.remaining.clone().last()?)));
+        let greatest = oldest.as_ref().and_then(PieceRange::greatest_key);
 
-        // Keys count as random if the oldest piece's median lies in the middle half of the newest piece. Then all are taken:
-        // only a few documents would stay, and each of them would soon end another short run.
-        let is_random = oldest.as_ref().zip(self.held.back()).is_some_and(|(oldest, newest)| {
-            (newest.quartile(1)..newest.quartile(3)).contains(&oldest.quartile(2)) && newest.quartile(3) <= greatest
-        });
+        // One restart proves nothing: a single stray document causes one, and so does taking all documents. A second one before
+        // the window has turned over means that a writer lags by more than the window.
+        let is_restart = greatest.is_some() && self.has_key_up_to(&self.last_taken);
+        let restarts_often = is_restart && self.held_since_restart > 0;
+        if is_restart {
+            self.held_since_restart = self.held.len();
+        }
 
-        let sorted = self.take(|key| is_random || Some(key) <= greatest);
+        let takes_all = restarts_often || self.has_random_keys();
+        let sorted = self.take(|key| takes_all || Some(key) <= greatest);
+        if let Some(key) = sorted.last_key() {
+            key.clone_into(&mut self.last_taken);
+        }
+
         self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
+        self.held_since_restart = self.held_since_restart.saturating_sub(1);
         sorted
+    }
+
+    /// Whether a document waits whose key is not greater than this one.
+    fn has_key_up_to(&self, key: &[u8]) -> bool {
+        let mut least_keys = self.held.iter().filter_map(PieceRange::least_key);
+        least_keys.any(|least| least <= key)
+    }
+
+    /// Keys count as random if the oldest piece's median lies in the middle half of the newest piece. Only a few documents would
+    /// then stay after the oldest piece, and cause a restart soon.
+    fn has_random_keys(&self) -> bool {
+        let (Some(oldest), Some(newest)) = (self.held.front(), self.held.back()) else {
+            return false;
+        };
+
+        let middle_half = newest.quartile(1)..newest.quartile(3);
+        middle_half.contains(&oldest.quartile(2)) && middle_half.end <= oldest.greatest_key()
     }
 
     /// Takes all documents.
@@ -329,6 +366,14 @@ fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
 }
 
 impl Sorted {
+    /// The greatest key.
+    fn last_key(&self) -> Option<&[u8]> {
+        // A run is empty if its only document was an older copy. It has the same key as the end of the run before it.
+        let (piece_index, range) = self.runs.last()?;
+        let (_, held) = &self.pieces[*piece_index];
+        Some(held.piece.key(range.end - 1))
+    }
+
     /// The documents.
     pub fn iter(&self) -> impl Iterator<Item = SortedDocument<'_>> {
         self.runs.iter().flat_map(|(piece_index, range)| {
@@ -359,6 +404,47 @@ mod tests {
             "(a prefix of more than 16 bytes)?[ab\0]{0,3}".prop_map(Bson::String),
             (0u8..40).prop_map(|n| bson::oid::ObjectId::from_bytes([7, 7, 7, n / 8, 7, 7, 7, 7, 7, 7, 7, n]).into()),
         ]
+    }
+
+    /// The number of restarts if a window holds 30 pieces, each of ten consecutive ids from one of these batches.
+    fn restarts(batches: &[i32]) -> usize {
+        let mut window = Window::default();
+        let mut taken = Vec::new();
+        for (number, batch) in batches.iter().enumerate() {
+            let piece = (0..10).flat_map(|n| doc! { "_id": 10 * batch + n }.to_vec().unwrap());
+            window.push(piece.collect()).unwrap();
+            if number >= 30 {
+                taken.push(window.take_oldest());
+            }
+        }
+        taken.push(window.take_all());
+
+        let keys = Vec::from_iter(taken.iter().flat_map(Sorted::iter).map(|one| one.key));
+        assert_eq!(keys.len(), 10 * batches.len());
+        keys.chunk_by(|one, next| one < next).count() - 1
+    }
+
+    /// The order in which two writers insert 600 batches, if the one with the odd batches is so many behind.
+    fn with_lag(lag: impl Fn(i32) -> i32) -> Vec<i32> {
+        let mut batches = Vec::from_iter(0..600);
+        batches.sort_by_key(|batch| batch + batch % 2 * lag(*batch));
+        batches
+    }
+
+    #[test]
+    fn a_writer_that_lags_by_more_than_the_window_causes_at_most_two_restarts_for_each_window() {
+        assert_eq!(restarts(&with_lag(|_| 20)), 0);
+        let beyond_window = restarts(&with_lag(|_| 100));
+        assert!((1..=2 * 600 / 30).contains(&beyond_window), "{beyond_window}");
+    }
+
+    #[test]
+    fn restarts_end_when_the_disorder_fits_the_window_again() {
+        let one_stray = with_lag(|batch| if batch == 101 { 100 } else { 20 });
+        assert_eq!(restarts(&one_stray), 1);
+
+        let early_lag = with_lag(|batch| if batch < 20 { 100 } else { 20 });
+        assert!(restarts(&early_lag) <= 4, "{}", restarts(&early_lag));
     }
 
     proptest! {
