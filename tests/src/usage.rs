@@ -45,7 +45,13 @@ pub fn memory_kib(process: u32, figure: &str) -> Result<u64> {
 /// The median of measured values, which are sorted afterwards; 0 if there are none.
 pub fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
+    if values.is_empty() {
+        return 0.0;
+    }
+
+    let lower_middle = values[(values.len() - 1) / 2];
+    let upper_middle = values[values.len() / 2];
+    lower_middle.midpoint(upper_middle)
 }
 
 /// The bytes of all files below a folder. Files that disappear meanwhile count as empty.

@@ -16,7 +16,8 @@ use super::written_source;
 /// A server fills four fifths of its cache, so this one holds about 4 GB of documents and their indexes.
 const CACHE_MIB: u32 = 6144;
 
-/// Lets mongodump and all programs take turns.
+/// Lets all programs take turns. Each sync is compared with a dump just before it, since the speed of a virtual machine changes
+/// within minutes.
 pub async fn measure() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = written_source::start_own(&env, CACHE_MIB).await?;
@@ -36,8 +37,8 @@ async fn warm(env: &TestEnvironment, source: &ReplicaSet) -> Result<Comparison> 
 
     let mut figures = Comparison::default();
     for _ in 0..rounds()? {
-        let dump = mongodump(env, source).await?;
         for program in Program::all() {
+            let dump = mongodump(env, source).await?;
             let mut headwater = program.headwater(env)?;
             let (first, cost) = sync(&mut headwater, source).await?;
             add_sync(&mut figures, "warm", &program, cost, dump);
@@ -57,9 +58,10 @@ async fn warm(env: &TestEnvironment, source: &ReplicaSet) -> Result<Comparison> 
 async fn cold(env: &TestEnvironment, source: &mut ReplicaSet) -> Result<Comparison> {
     let mut figures = Comparison::default();
     for _ in 0..rounds()? {
-        empty_caches(source).await?;
-        let dump = mongodump(env, source).await?;
         for program in Program::all() {
+            empty_caches(source).await?;
+            let dump = mongodump(env, source).await?;
+
             empty_caches(source).await?;
             let mut headwater = program.headwater(env)?;
             let (_, cost) = sync(&mut headwater, source).await?;
