@@ -16,20 +16,53 @@ use zstd::zstd_safe::{CParameter, ParamSwitch};
 /// neither reading the source nor writing blocks.
 const LEVEL: i32 = 1;
 
-/// Makes the search for matches advance by three bytes instead of two, which saves a tenth of the time. At this level, zstd uses its
-/// parameter `targetLength` for that.
-const SEARCH_ACCELERATION: u32 = 2;
-/// The shortest match that is looked for. One byte less than level 1 takes for files makes up for what the quicker search misses.
-/// With 5 bytes, the time that it saves would be lost again.
-const MIN_MATCH: u32 = 6;
+/// How zstd looks for matches. A parameter of 0 is left to zstd, which chooses it by the level and the size of the input.
+struct Search {
+    /// Makes the search skip bytes. At this level, zstd uses its parameter `targetLength` for that.
+    acceleration: u32,
+    /// The shortest match that is looked for, in bytes.
+    min_match: u32,
+    /// The hash table has 2 to this power entries, of 4 bytes each.
+    hash_log: u32,
+}
 
-/// Inputs of up to this size, such as the streams of a leaf's columns, get a hash table of [`SMALL_HASH_LOG`].
+impl Search {
+    /// Advances by three bytes instead of two, which saves a tenth of the time. Its matches may be one byte shorter than those of
+    /// level 1 in files, which makes up for what it misses. With 5 bytes, the time that it saves would be lost again.
+    const QUICK: Search = Search {
+        acceleration: 2,
+        min_match: 6,
+        hash_log: 0,
+    };
+
+    /// A table of 16 KiB fits the processor's first cache, where zstd would take up to 128 KiB. That saves 10 to 20 % of the time,
+    /// and makes text 1 % larger.
+    const QUICK_WITH_SMALL_TABLE: Search = Search {
+        hash_log: 12,
+        ..Search::QUICK
+    };
+
+    /// A large input has enough long matches, and short ones only add to the work of encoding and decoding. With the choice of zstd,
+    /// it gets up to 3 % smaller than with [`Search::QUICK`], and long texts take less time too.
+    const STANDARD: Search = Search {
+        acceleration: 0,
+        min_match: 0,
+        hash_log: 0,
+    };
+
+    fn choose(input_bytes: usize, stages: Stages) -> Search {
+        match stages {
+            _ if input_bytes <= SMALL_INPUT_BYTES => Search::QUICK_WITH_SMALL_TABLE,
+            Stages::Both if input_bytes > LARGE_INPUT_BYTES => Search::STANDARD,
+            _ => Search::QUICK,
+        }
+    }
+}
+
+/// Inputs of up to this size are small, such as the streams of a leaf's columns.
 const SMALL_INPUT_BYTES: usize = 32 << 10;
-/// A table of 16 KiB fits the processor's first cache, where zstd would take up to 128 KiB. That saves 10 to 20 % of the time, and
-/// makes text 1 % larger.
-const SMALL_HASH_LOG: u32 = 12;
-/// Leaves the size of the table to zstd.
-const DEFAULT_HASH_LOG: u32 = 0;
+/// Inputs above this size are large. zstd changes to its parameters for files here.
+const LARGE_INPUT_BYTES: usize = 256 << 10;
 
 /// The least input whose bytes are sampled. A sample takes about 1 % of the time that compressing so much does.
 const SAMPLED_MIN_BYTES: usize = 128 << 10;
@@ -50,21 +83,12 @@ enum Stages {
     MatchesOnly,
 }
 
-fn compressor() -> io::Result<Compressor<'static>> {
-    let mut compressor = Compressor::new(LEVEL)?;
-    compressor.set_parameter(CParameter::TargetLength(SEARCH_ACCELERATION))?;
-    compressor.set_parameter(CParameter::MinMatch(MIN_MATCH))?;
-    Ok(compressor)
-}
-
 /// Sets the parameters that differ from input to input.
 fn prepare(compressor: &mut Compressor<'_>, input_bytes: usize, stages: Stages) -> io::Result<()> {
-    let hash_log = if input_bytes <= SMALL_INPUT_BYTES {
-        SMALL_HASH_LOG
-    } else {
-        DEFAULT_HASH_LOG
-    };
-    compressor.set_parameter(CParameter::HashLog(hash_log))?;
+    let search = Search::choose(input_bytes, stages);
+    compressor.set_parameter(CParameter::TargetLength(search.acceleration))?;
+    compressor.set_parameter(CParameter::MinMatch(search.min_match))?;
+    compressor.set_parameter(CParameter::HashLog(search.hash_log))?;
 
     // Left to itself, zstd would never use a Huffman code with an accelerated search.
     let huffman_code = match stages {
@@ -116,7 +140,7 @@ fn append_with(out: &mut Vec<u8>, raw: &[u8], stages: Stages) -> bool {
     let packed = COMPRESSOR.with_borrow_mut(|cached| {
         let compressor = match cached {
             Some(compressor) => compressor,
-            None => cached.insert(compressor()?),
+            None => cached.insert(Compressor::new(LEVEL)?),
         };
         prepare(compressor, raw.len(), stages)?;
         compressor.compress_to_buffer(raw, &mut end)
@@ -200,6 +224,15 @@ mod tests {
             assert!(packed == packed_with(&raw, stages));
             assert!(decompress(&packed, raw.len()).unwrap() == raw);
         }
+    }
+
+    #[test]
+    fn a_large_text_is_compressed_as_zstd_itself_would_whatever_came_before() {
+        let numbers = (0..LARGE_INPUT_BYTES).map(|n| format!("{} ", n * n % 1009));
+        let text = String::from_iter(numbers).into_bytes();
+        packed(&text[..SMALL_INPUT_BYTES]);
+
+        assert!(packed(&text) == zstd::bulk::compress(&text, LEVEL).unwrap());
     }
 
     #[test]
