@@ -88,7 +88,6 @@ impl LeafWriter {
             self.end_leaf();
         }
 
-        let mut last_key = None;
         for item in sorted.iter() {
             let len = record_len(item.key.len(), 1 + item.document.len());
             if boundary::is_always_boundary(len) {
@@ -105,11 +104,10 @@ impl LeafWriter {
             if boundary::leaf_ends(self.leaf.size(), item.key, len) {
                 self.end_leaf();
             }
-            last_key = Some(item.key);
         }
 
-        if let Some(last_key) = last_key {
-            self.last_key = last_key.to_vec();
+        if let Some(last_key) = sorted.last_key() {
+            last_key.clone_into(&mut self.last_key);
         }
     }
 

@@ -367,7 +367,7 @@ fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
 
 impl Sorted {
     /// The greatest key.
-    fn last_key(&self) -> Option<&[u8]> {
+    pub(crate) fn last_key(&self) -> Option<&[u8]> {
         // A run is empty if its only document was an older copy. It has the same key as the end of the run before it.
         let (piece_index, range) = self.runs.last()?;
         let (_, held) = &self.pieces[*piece_index];
