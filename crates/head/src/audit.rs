@@ -143,8 +143,11 @@ impl LeafVerifier {
         let reading = blocks.read_ahead(self.batch.iter().map(|leaf| leaf.id).collect(), ReadPattern::Bulk);
         self.requested.push_back((std::mem::take(&mut self.batch), reading));
 
-        // A large leaf is verified at once, so that at most one is in memory.
-        let batches_ahead = if is_large { 0 } else { limits::VALIDATE_BATCHES_AHEAD };
+        let batches_ahead = if is_large {
+            limits::VALIDATE_LARGE_LEAVES_AHEAD
+        } else {
+            limits::VALIDATE_BATCHES_AHEAD
+        };
         while self.requested.len() > batches_ahead
             && let Some((leaves, reading)) = self.requested.pop_front()
         {

@@ -182,6 +182,8 @@ pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
 /// Batches of such leaves that it has begun besides the one that it waits for: its sample takes 20 round trips.
 pub const VALIDATE_BATCHES_AHEAD: usize = 4;
+/// The same after the leaf of a large document, which may take 16 MiB. With one, two cores decompress such leaves.
+pub const VALIDATE_LARGE_LEAVES_AHEAD: usize = 1;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// The batches of one collection that a restore decodes at once. Eight cores decode more than a disk or a network carries.
