@@ -29,7 +29,7 @@ pub const FIGURES: [(&str, &str, f64); 4] = [
 pub type Cost = [f64; FIGURES.len()];
 
 /// Measures, and returns daemon and agent with the complete backup `bench`. The programs in `HEADWATER_BENCH_OTHERS`, such as older
-/// releases, take turns with it.
+/// releases, take turns with it. Each sync is compared with a dump just before it.
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {
     // The stored oplog begins with the newest entry, which would be a huge document.
     source.mark("filled").await?;
@@ -43,12 +43,14 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
     let mut others = Vec::from_iter(Program::others().into_iter().map(|program| (program, Vec::new())));
     let mut rounds = Vec::new();
     let (mut headwater, first) = loop {
-        let dump = mongodump(env, source).await?;
         for (program, rounds) in &mut others {
+            let dump = mongodump(env, source).await?;
             let mut other = program.headwater(env)?;
             rounds.push((sync(&mut other, source).await?.1, dump));
             remove(other)?;
         }
+
+        let dump = mongodump(env, source).await?;
         let mut headwater = env.headwater()?;
         let (first, cost) = sync(&mut headwater, source).await?;
         rounds.push((cost, dump));
