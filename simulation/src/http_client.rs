@@ -51,7 +51,7 @@ impl HttpTransport for AgentWire {
             method: "POST",
             path: path.to_owned(),
             headers: vec![bearer(&call.key)],
-            body: call.body,
+            body: call.body.chunks.concat().into(),
         };
         match tokio::time::timeout(self.patience, self.socket.ask(self.from, to, request)).await {
             Ok(Ok(answer)) => Ok((answer.status, answer.body)),

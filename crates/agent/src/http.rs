@@ -1,9 +1,11 @@
 //! POST requests over HTTP; the only file that uses `reqwest`.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use headwater_host::real::Watched;
 use headwater_model::limits;
 
@@ -48,9 +50,13 @@ impl Http {
 impl HttpTransport for Http {
     async fn post(&self, call: Call) -> Result<(u16, Bytes), String> {
         let request = self.0.recent().post(&call.url).bearer_auth(&call.key);
+        // A daemon reserves memory by the declared length, which reqwest cannot tell from a stream.
+        let length = call.body.size();
+        let chunks = stream::iter(call.body.chunks).map(Ok::<Bytes, Infallible>);
         let response = request
             .header("content-type", call.content)
-            .body(call.body)
+            .header("content-length", length)
+            .body(reqwest::Body::wrap_stream(chunks))
             .send()
             .await
             .map_err(describe)?;

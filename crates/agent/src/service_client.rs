@@ -4,6 +4,7 @@
 //! long as it takes. The protocol makes all calls harmless to repeat. The caller gets an answer, or a [`RequestError`] that
 //! a retry would not change.
 
+mod body;
 mod polls;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
+pub use self::body::Body;
 use crate::settings::AgentSettings;
 
 /// One POST request.
@@ -33,7 +35,7 @@ pub struct Call {
     /// The content type of the body.
     pub content: &'static str,
     /// The body.
-    pub body: Bytes,
+    pub body: Body,
 }
 
 /// Sends a POST to a node: [`crate::http`] in the product, a simulated network in simulations. It must limit the time.
@@ -130,13 +132,14 @@ fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, Re
     }
 }
 
-fn json<B: Serialize>(body: &B) -> Result<Bytes, RequestError> {
-    serde_json::to_vec(body).map(Bytes::from).map_err(|error| {
+fn json<B: Serialize>(body: &B) -> Result<Body, RequestError> {
+    let text = serde_json::to_vec(body).map_err(|error| {
         RequestError::new(
             RequestErrorKind::Invalid,
             format!("the request cannot be written as JSON: {error}"),
         )
-    })
+    })?;
+    Ok(Bytes::from(text).into())
 }
 
 /// The longest pause between two attempts. It is short, so that a node that is back, or has taken over, gets data soon.
@@ -210,13 +213,13 @@ impl Service {
 
     /// `POST …/sync/begin`.
     pub async fn sync_begin(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
-        self.call(Queue::Documents, &path(set, "sync/begin"), FRAME, frame)
+        self.call(Queue::Documents, &path(set, "sync/begin"), FRAME, frame.into())
             .await
     }
 
     /// `POST …/sync/slice`.
-    pub async fn sync_slice(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
-        self.call(Queue::Documents, &path(set, "sync/slice"), FRAME, frame)
+    pub async fn sync_slice(&self, set: &ReplicaSetId, slice: Body) -> Result<Accepted, RequestError> {
+        self.call(Queue::Documents, &path(set, "sync/slice"), FRAME, slice)
             .await
     }
 
@@ -228,12 +231,13 @@ impl Service {
 
     /// `POST …/oplog`.
     pub async fn oplog(&self, set: &ReplicaSetId, frame: Bytes) -> Result<OplogAck, RequestError> {
-        self.call(Queue::Oplog, &path(set, "oplog"), FRAME, frame).await
+        self.call(Queue::Oplog, &path(set, "oplog"), FRAME, frame.into()).await
     }
 
     /// `POST …/documents`.
     pub async fn documents(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
-        self.call(Queue::Documents, &path(set, "documents"), FRAME, frame).await
+        self.call(Queue::Documents, &path(set, "documents"), FRAME, frame.into())
+            .await
     }
 
     async fn call<R: DeserializeOwned>(
@@ -241,7 +245,7 @@ impl Service {
         queue: Queue,
         path: &str,
         content: &'static str,
-        body: Bytes,
+        body: Body,
     ) -> Result<R, RequestError> {
         self.call_with(queue, path, content, || Ok(body.clone())).await
     }
@@ -252,7 +256,7 @@ impl Service {
         queue: Queue,
         path: &str,
         content: &'static str,
-        mut body: impl FnMut() -> Result<Bytes, RequestError>,
+        mut body: impl FnMut() -> Result<Body, RequestError>,
     ) -> Result<R, RequestError> {
         let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
         loop {
@@ -261,7 +265,7 @@ impl Service {
             let url_index = self.url_index.load(Ordering::Relaxed);
             let url = &self.urls[url_index % self.urls.len()];
             let body = body()?;
-            let answer_timeout = answer_timeout(body.len(), backoff.failures());
+            let answer_timeout = answer_timeout(body.size(), backoff.failures());
             let call = Call {
                 url: format!("{url}{path}"),
                 key: Arc::clone(&self.key.recent()),
@@ -381,11 +385,36 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn chunks_arrive_as_one_body_of_a_declared_length_at_each_attempt() {
+        let (listener, service) = listener_and_client().await;
+        let set = "shop/rs0".parse().unwrap();
+        let chunks = ["one", "", " two", " three."].map(Bytes::from).to_vec();
+        let unanswered = async || {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut request = Vec::new();
+            while !request.ends_with(b"three.") {
+                assert_ne!(stream.read_until(b'.', &mut request).await.unwrap(), 0);
+            }
+            String::from_utf8(request).unwrap()
+        };
+
+        let attempts = tokio::select! {
+            _ = service.sync_slice(&set, Body { chunks }) => panic!("nothing answers"),
+            both = async { [unanswered().await, unanswered().await] } => both,
+        };
+
+        for request in attempts {
+            assert!(request.contains("\r\ncontent-length: 14\r\n"), "{request}");
+            assert!(request.ends_with("\r\n\r\none two three."), "{request}");
+        }
+    }
+
+    #[tokio::test]
     async fn calls_beyond_the_limit_wait_without_delaying_other_kinds() {
         let (listener, service) = listener_and_client().await;
         let (set, most) = ("shop/rs0".parse().unwrap(), limits::SERVICE_CALLS_AT_ONCE);
         // A large frame gets much time, so no call is repeated during the test.
-        let frame = Bytes::from(vec![0; 50 << 20]);
+        let frame = Body::from(Bytes::from(vec![0; 50 << 20]));
         let slices = futures::future::join_all((0..2 * most).map(|_| service.sync_slice(&set, frame.clone())));
         let accept = async || {
             let (mut stream, mut line) = (BufReader::new(listener.accept().await.unwrap().0), String::new());

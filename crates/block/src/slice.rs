@@ -54,16 +54,17 @@ impl LeafSlice {
         self.leaves.iter().flat_map(|(_, leaves)| leaves)
     }
 
-    /// The bytes to send.
-    pub fn seal(&self) -> Result<Bytes, FrameError> {
+    /// The bytes to send, in chunks. A large leaf is a chunk of its own, and is not copied.
+    pub fn seal(&self) -> Result<Vec<Bytes>, FrameError> {
         let payload = list::write(&self.leaves, |out, leaf| {
             out.put_u64_le(leaf.checksum);
             out.put_u32_le(leaf.stored.len() as u32);
         });
         let frame = frame::seal(FrameKind::SyncLeaves, &self.header, &payload)?;
-        let mut pieces: Vec<&[u8]> = vec![&frame];
-        pieces.extend(self.all_leaves().map(|leaf| &leaf.stored[..]));
-        Ok(pieces.concat().into())
+
+        let mut chunks = vec![frame];
+        chunks.extend(self.all_leaves().map(|leaf| leaf.stored.clone()));
+        Ok(join_small_chunks(&chunks))
     }
 
     /// Splits received bytes, without decoding the leaves.
@@ -129,6 +130,18 @@ impl LeafSlice {
         let list = Frame::open(FrameKind::SyncLeafList, list)?;
         Ok(Verified { blocks, list })
     }
+}
+
+/// Joins neighbouring chunks of the size of usual leaves. A slice has hundreds, and sending them singly takes many system calls.
+fn join_small_chunks(chunks: &[Bytes]) -> Vec<Bytes> {
+    let is_small = |chunk: &Bytes| chunk.len() <= limits::LEAF_MAX_BYTES;
+    let join = |group: &[Bytes]| match group {
+        [only] => only.clone(),
+        several => several.concat().into(),
+    };
+
+    let groups = chunks.chunk_by(|left, right| is_small(left) && is_small(right));
+    groups.map(join).collect()
 }
 
 /// The documents of a leaf, verified.

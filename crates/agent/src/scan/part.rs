@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use bson::{Document, RawDocumentBuf};
-use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
 use headwater_host::stall::{PATIENCE, Stalled, excused, unless_stalled};
 use headwater_model::CollectionUuid;
@@ -22,6 +21,7 @@ use super::quick::QuickScan;
 use super::read::{self, ScannedRun};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
+use crate::service_client::Body;
 
 /// So many pieces wait, and are sealed together: about one reply of the server. Handing each to another thread by itself would
 /// wake a processor each time.
@@ -89,7 +89,7 @@ pub enum Outcome {
 
 /// A sealed slice.
 struct Sealed {
-    frame: Bytes,
+    body: Body,
     documents: u64,
     bytes: u64,
 }
@@ -213,7 +213,7 @@ impl Sealer {
     fn seal_plain(&mut self, Gathered { slice, resume, last }: Gathered) -> Result<Sealed, FrameError> {
         let header = self.header(slice.count, resume, last);
         Ok(Sealed {
-            frame: frame::seal(FrameKind::SyncSlice, &header, &slice.payload)?,
+            body: frame::seal(FrameKind::SyncSlice, &header, &slice.payload)?.into(),
             documents: slice.count.into(),
             bytes: slice.payload.len() as u64,
         })
@@ -222,8 +222,9 @@ impl Sealer {
     fn seal_leaves(&mut self, Packed { finished, resume, last }: Packed) -> Result<Sealed, FrameError> {
         let header = self.header(finished.documents, resume, last);
         let leaves = vec![(header.collection, finished.leaves)];
+        let chunks = LeafSlice { header, leaves }.seal()?;
         Ok(Sealed {
-            frame: LeafSlice { header, leaves }.seal()?,
+            body: Body { chunks },
             documents: finished.documents.into(),
             bytes: finished.bytes as u64,
         })
@@ -273,7 +274,7 @@ async fn ship(
 ) -> Result<(), StreamError> {
     let mut gate = Some(gate);
     while let Some(slice) = sealed.recv().await {
-        slot.upload(ctx.service.sync_slice(&ctx.set, slice.frame)).await?;
+        slot.upload(ctx.service.sync_slice(&ctx.set, slice.body)).await?;
         // The first slice is stored, so the other parts may start.
         drop(gate.take());
         ctx.status.scan(|scan| {

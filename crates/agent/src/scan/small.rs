@@ -24,6 +24,7 @@ use super::part::{document_error, seal_error};
 use super::plan::{self, DocumentCount};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
+use crate::service_client::Body;
 use crate::source::{Member, Piece, SourceError, uuid};
 
 /// A collection with so many documents is not small.
@@ -250,8 +251,8 @@ async fn send(
         resume: sent.resume(all),
         last: false,
     };
-    let slice = LeafSlice { header, leaves }.seal().map_err(seal_error)?;
-    slot.upload(ctx.service.sync_slice(&ctx.set, slice)).await?;
+    let chunks = LeafSlice { header, leaves }.seal().map_err(seal_error)?;
+    slot.upload(ctx.service.sync_slice(&ctx.set, Body { chunks })).await?;
 
     sent.slices += 1;
     report(ctx, counted);

@@ -178,7 +178,9 @@ impl Model {
         let outcome = run(&ctx, &begun).await;
         let posted = std::mem::take(&mut *self.posted.lock().unwrap());
         let mut ends = posted.iter().filter(|call| call.url.ends_with("sync/end"));
-        let end = ends.next().map(|call| serde_json::from_slice(&call.body).unwrap());
+        let end = ends
+            .next()
+            .map(|call| serde_json::from_slice(&call.body.chunks.concat()).unwrap());
         (outcome, end)
     }
 }

@@ -40,6 +40,10 @@ fn orders(count: i32) -> LeafSlice {
     slice(finished.leaves, count as usize)
 }
 
+fn sent(slice: &LeafSlice) -> Bytes {
+    slice.seal().unwrap().concat().into()
+}
+
 fn received(bytes: Bytes) -> Result<Verified, LeafSliceError> {
     LeafSlice::open(bytes)?.verify(|raw| BlockId::from_slice(&checksum(raw).to_le_bytes().repeat(4)).unwrap())
 }
@@ -47,7 +51,7 @@ fn received(bytes: Bytes) -> Result<Verified, LeafSliceError> {
 #[test]
 fn leaves_are_stored_as_they_came_and_smaller_than_compressed_whole() {
     let slice = orders(20_000);
-    let verified = received(slice.seal().unwrap()).unwrap();
+    let verified = received(sent(&slice)).unwrap();
     assert!(
         verified
             .blocks
@@ -65,6 +69,25 @@ fn leaves_are_stored_as_they_came_and_smaller_than_compressed_whole() {
     for (_, stored) in verified.blocks {
         assert!(stored.len() < stored::pack(&stored::unpack(&stored).unwrap()).len());
     }
+}
+
+#[test]
+fn a_large_leaf_is_sent_without_a_copy_and_small_ones_are_joined() {
+    let leaf = |(len, byte): (usize, u8)| PackedLeaf {
+        stored: vec![byte; len].into(),
+        checksum: byte.into(),
+    };
+    let large = limits::LEAF_MAX_BYTES + 1;
+    let lengths = [10, 20, large, large, 30, 40];
+    let leaves = Vec::from_iter(lengths.into_iter().zip(0..).map(leaf));
+    let slice = slice(leaves.clone(), lengths.len());
+
+    let chunks = slice.seal().unwrap();
+
+    assert_eq!(chunks.len(), 4);
+    assert_eq!(chunks[1].as_ptr(), leaves[2].stored.as_ptr());
+    assert_eq!(chunks[2].as_ptr(), leaves[3].stored.as_ptr());
+    assert!(LeafSlice::open(chunks.concat().into()).unwrap() == slice);
 }
 
 #[test]
@@ -87,7 +110,7 @@ fn columns_give_the_same_leaf_however_the_lengths_of_keys_and_documents_change()
 
 #[test]
 fn no_changed_or_missing_byte_gives_other_blocks() {
-    let bytes = orders(50).seal().unwrap();
+    let bytes = sent(&orders(50));
     let intact = received(bytes.clone()).unwrap().list.checksum();
     for at in 0..bytes.len() {
         let mut changed = bytes.to_vec();
@@ -105,7 +128,7 @@ fn no_changed_or_missing_byte_gives_other_blocks() {
 #[test]
 fn leaves_that_no_tree_could_have_are_refused() {
     let refused = |slice: LeafSlice, why: &str| {
-        let fault = received(slice.seal().unwrap()).unwrap_err().to_string();
+        let fault = received(sent(&slice)).unwrap_err().to_string();
         assert!(fault.contains(why), "{fault}");
     };
     let one_leaf = |records: Vec<(i32, Vec<u8>)>| {

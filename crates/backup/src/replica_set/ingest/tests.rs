@@ -128,12 +128,8 @@ pub(crate) fn leaves(header: SyncSliceHeader) -> Bytes {
     let documents = (0..header.count).flat_map(|n| rawdoc! { "_id": n.to_string() }.into_bytes());
     window.push(documents.collect()).unwrap();
     writer.add(&window.take_all());
-    LeafSlice {
-        header,
-        leaves: vec![(COLLECTION, writer.finish().leaves)],
-    }
-    .seal()
-    .unwrap()
+    let leaves = vec![(COLLECTION, writer.finish().leaves)];
+    LeafSlice { header, leaves }.seal().unwrap().concat().into()
 }
 
 pub(crate) async fn raise_level(set: &ReplicaSetContext, level: Level) {

@@ -127,7 +127,7 @@ impl GeneratedAgent {
                         ..self.header(uuid(collection), number, finished.documents)
                     };
                     let leaves = vec![(uuid(collection), finished.leaves)];
-                    send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?).await?;
+                    send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?.concat()).await?;
                 }
                 continue;
             };
@@ -136,7 +136,7 @@ impl GeneratedAgent {
             if u64::from(count) >= SLICE_DOCUMENTS || collection == collections {
                 let header = self.header(SMALL_COLLECTIONS, number, std::mem::take(&mut count));
                 let leaves = std::mem::take(&mut leaves);
-                send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?).await?;
+                send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?.concat()).await?;
                 number += 1;
             }
         }
