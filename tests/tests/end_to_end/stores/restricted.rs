@@ -38,6 +38,9 @@ async fn works_without_replacing(env: &TestEnvironment, store: &str, copy: &str)
     first.start_daemon().await?;
     first.daemon()?.kill()?;
     protect(&mut first, &source, &[]).await?;
+    // A copy begins with the newest snapshot, so it would skip the first if the second existed by then.
+    until_copied(&first, "0,0", 1).await?;
+
     let (at, wanted) = (change(&first, &source).await?, held(&source).await?);
     ask(&first, "snapshot take default --wait").await?;
     until_copied(&first, &at, 2).await?;
