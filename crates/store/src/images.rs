@@ -1,6 +1,6 @@
 //! Image manifests, stored as one object each under `images/<incarnation>/`. The crate `head` defines their content.
 //!
-//! No [`name`] is used twice: it has the position, the epoch and a random number. An image exists for the
+//! No name is used twice: it has the position, the epoch and a random number. An image exists for the
 //! cluster only once the control state has committed it; one that was never committed is garbage.
 //!
 //! If a name were used twice, a later image could replace an earlier one at the same position. The figures of the

@@ -24,7 +24,7 @@ pub enum Method {
     Get,
     /// [`Objects::get_range`]
     GetRange,
-    /// [`Objects::list`]
+    /// [`Objects::list_part`]
     List,
     /// [`Objects::delete`]
     Delete,

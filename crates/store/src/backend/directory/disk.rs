@@ -231,7 +231,7 @@ impl Disk {
         }
     }
 
-    /// See [`crate::objects::Objects::list`].
+    /// All objects whose key begins with `prefix`, sorted by key.
     pub fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
         let failed = |error: io::Error| match read_error(prefix, &error) {
             StoreError::Damaged { key, detail } => StoreError::Unavailable { key, detail },
