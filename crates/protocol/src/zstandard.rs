@@ -43,7 +43,7 @@ impl Search {
     };
 
     /// A large input has enough long matches, and short ones only add to the work of encoding and decoding. With the choice of zstd,
-    /// it gets up to 3 % smaller than with [`Search::QUICK`], and long texts take less time too.
+    /// it gets up to 3 % smaller than with [`Search::QUICK`], and prose takes less time. Logs take up to a tenth more.
     const STANDARD: Search = Search {
         acceleration: 0,
         min_match: 0,
