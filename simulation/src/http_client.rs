@@ -47,12 +47,18 @@ impl HttpTransport for AgentWire {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let to = self.daemons.iter().find(|daemon| **daemon == host).copied();
         let to = to.ok_or_else(|| format!("no such host: {host}"))?;
+
+        let body = match call.body.chunks.as_slice() {
+            [only] => only.clone(),
+            several => several.concat().into(),
+        };
         let request = Request {
             method: "POST",
             path: path.to_owned(),
             headers: vec![bearer(&call.key)],
-            body: call.body.chunks.concat().into(),
+            body,
         };
+
         match tokio::time::timeout(self.patience, self.socket.ask(self.from, to, request)).await {
             Ok(Ok(answer)) => Ok((answer.status, answer.body)),
             Ok(Err(silence)) => Err(format!("{silence:?}")),
