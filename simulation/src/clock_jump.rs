@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_cluster::alerts::AlertKind;
 use headwater_model::{SnapshotId, Ts};
-use headwater_protocol::admin::{At, ClusterView, Timeline};
+use headwater_protocol::admin::{At, Timeline};
 use rand::Rng;
 use tokio::time::sleep;
 
@@ -14,7 +14,6 @@ use crate::oracle::Violation;
 use crate::scenario::Draw;
 use crate::store::Store;
 use crate::store_drill::{self, failed};
-use crate::user::UserRequest;
 use crate::world::World;
 use crate::{copy, drill, time, trace, user_actions};
 
@@ -67,8 +66,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
 async fn accept_a_jump(world: &World, copy: &Store, expiring: &SnapshotId) -> Result<(), Violation> {
     time::jump_all(JUMP_MS);
     sleep(SETTLES / 2).await;
-    let accepted = user_actions::ask_for::<ClusterView>(world, 0, UserRequest::AcceptClock).await;
-    accepted.ok_or_else(|| failed("the clock was not accepted"))?;
+    user_actions::accept_clock(world).await?;
     sleep(SETTLES).await;
 
     for (store, timeline) in timelines(world, copy).await? {

@@ -12,7 +12,7 @@ use headwater_model::{AlertKind, KeyRole, SnapshotId, StoreUri, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::settings::Tuning;
-use headwater_protocol::admin::{ClusterView, Timeline};
+use headwater_protocol::admin::Timeline;
 use headwater_protocol::copies::CopiedSet;
 use headwater_protocol::internal::ClusterKey;
 use headwater_recovery::{check_store, control_to_read, plan_recovery, scan_store};
@@ -219,8 +219,7 @@ async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
     }
 
     // Nothing expires by a clock that has jumped. The copy may erase the deployment only once a user accepts that clock.
-    let accepted = user_actions::ask_for::<ClusterView>(world, 0, UserRequest::AcceptClock).await;
-    accepted.ok_or_else(|| failed("the clock was not accepted"))?;
+    user_actions::accept_clock(world).await?;
     sleep(SETTLES).await;
     Ok(())
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headwater_model::retention::RetentionChange;
 use headwater_model::{DeploymentName, ReplicaSetId, Ts};
 use headwater_protocol::admin::{
-    AddDeployment, At, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
+    AddDeployment, At, ClusterView, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
 };
 use headwater_protocol::retention::{GroomRequest, ScheduleChange, SnapshotChange};
 use rand::Rng;
@@ -141,6 +141,14 @@ pub async fn timeline(world: &World, at: usize) -> Option<Timeline> {
 pub async fn snapshot(world: &World, at: usize) -> Option<SnapshotView> {
     trace::mark("user: snapshot asked for");
     ask_for(world, at, UserRequest::Snapshot(deployment()?)).await
+}
+
+/// Accepts a clock that has jumped, so that backups expire by it.
+pub async fn accept_clock(world: &World) -> Result<(), Violation> {
+    match ask_for::<ClusterView>(world, 0, UserRequest::AcceptClock).await {
+        Some(_) => Ok(()),
+        None => Err(Violation::Drill("the clock was not accepted".to_owned())),
+    }
 }
 
 /// A random frequent request.
