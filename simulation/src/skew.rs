@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_protocol::retention::HoldsView;
 use headwater_store::backend::memory::{Fault, Method};
 use headwater_store::layout;
 use headwater_store::objects::StoreError;
@@ -15,6 +16,7 @@ use crate::oracle::Violation;
 use crate::scenario::Draw;
 use crate::store::Store;
 use crate::store_drill::failed;
+use crate::user::UserRequest;
 use crate::world::World;
 use crate::{copy, run, user_actions};
 
@@ -62,6 +64,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     violation.map_or(Ok(()), Err)?;
 
     copy.heal();
+    release_holds(world, &name).await?;
     sleep(SETTLES).await;
     if seen.is_subset(&packs_of(copy, &second)) {
         return Err(failed(format!("the copy has deleted none of {seen:?}")));
@@ -70,6 +73,19 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let (mut shown, objects) = copy::save(world, copy).await;
     shown.retain(|set| set.name == first);
     copy::judge(world, (shown, objects)).await.map(drop)
+}
+
+/// A source that loses oplog causes a hold, and a hold keeps its snapshots in the copy until a user releases it.
+async fn release_holds(world: &World, name: &DeploymentName) -> Result<(), Violation> {
+    let listed = user_actions::ask_for::<HoldsView>(world, 0, UserRequest::Holds(name.clone())).await;
+    let listed = listed.ok_or_else(|| failed("the holds were not listed"))?;
+
+    for hold in listed.holds {
+        let release = UserRequest::ReleaseHold(name.clone(), hold.number);
+        let released = user_actions::ask_for::<HoldsView>(world, 0, release).await;
+        released.ok_or_else(|| failed(format!("hold {} was not released", hold.number)))?;
+    }
+    Ok(())
 }
 
 fn reject_deletions(copy: &Store, set: &ReplicaSetId) {
