@@ -18,7 +18,6 @@ const DETACHED: &[(&str, &str)] = &[
     ("check/src/verification.rs", "it removes scratch files"),
     ("node/src/encryption.rs", "the next request finds the key"),
     ("node/src/read_damage.rs", "the reader may be gone"),
-    ("node/src/readers.rs", "it empties a cache"),
     ("reader/src/answer.rs", "it removes scratch files"),
     ("reader/src/recent.rs", "it empties a cache"),
     ("restorer/src/archive.rs", "it records the end of the restore"),
