@@ -466,6 +466,8 @@ mod tests {
             uri: "mongodb://a".to_owned(),
             after: None,
             members: BTreeMap::new(),
+            source_id: None,
+            member_ids: BTreeMap::new(),
             filter: Default::default(),
         };
         let (mut trials, reports) = (BTreeMap::new(), AgentReports::default());

@@ -68,6 +68,7 @@ async fn inspect_source(
             let uri = headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts);
             let source = Source::connect(connect, &uri, timeout).await;
             let source = source.map_err(|error| sharding::member_error(&member.set, error))?;
+            require_id(&source, order.member_ids.get(&member.set)).await?;
             require_entry(&source, after).await
         });
         return try_join_all(checks).await.map(drop);
@@ -84,9 +85,28 @@ async fn inspect_source(
     }
 
     result.machines = machines::of_members(&source, &node, &hello).await;
-    match order.after {
-        Some(after) => require_entry(&source, after).await,
-        None => Ok(()),
+    let Some(after) = order.after else {
+        return Ok(());
+    };
+    require_id(&source, order.source_id.as_ref()).await?;
+    require_entry(&source, after).await
+}
+
+/// Fails if the replica set has another `replicaSetId`; an unknown id proves nothing. The last stored entry is no proof by itself:
+/// two unrelated sets have the same position whenever they write in the same second and the same term.
+async fn require_id(source: &Source, known: Option<&String>) -> Result<(), StreamError> {
+    let Some(known) = known else {
+        return Ok(());
+    };
+
+    let (member, _) = source.reader().await?;
+    match member.set_id().await? {
+        Some(found) if found != *known => {
+            let detail =
+                format!("it is another replica set, or a restored one: its replicaSetId is {found}, not {known}");
+            Err(StreamError::Fault(StreamProblem::OplogLost { detail }))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -115,12 +115,22 @@ impl Deployments {
         let stored = if known.sharding.is_none() { sets.last() } else { None };
         let after = stored.and_then(|set| members.remove(set.set()));
 
+        let state = self.ctx.control.state();
+        let ids = sets.iter().filter_map(|set| {
+            let id = state.replica_sets.get(set)?.source_id.clone()?;
+            Some((set.set().to_owned(), id))
+        });
+        let mut member_ids: BTreeMap<String, String> = ids.collect();
+        let source_id = stored.and_then(|set| member_ids.remove(set.set()));
+
         let order = SourceTrial {
             trial: self.ctx.host.entropy.number(),
             deployment: name.clone(),
             uri: uri.to_owned(),
             after,
             members,
+            source_id,
+            member_ids,
             filter: known.filter.clone().unwrap_or_default(),
         };
         Ok((order, sets))

@@ -123,6 +123,12 @@ pub struct SourceTrial {
     pub after: Option<Optime>,
     /// The last stored oplog entry of each replica set of a sharded cluster.
     pub members: BTreeMap<String, Optime>,
+    /// The `replicaSetId` that belongs to `after`, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
+    /// The known `replicaSetId` of each replica set in `members`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub member_ids: BTreeMap<String, String>,
     /// The collections that the login must be able to read.
     #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
     pub filter: NamespaceFilter,

@@ -153,6 +153,48 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     comes_back(&env, &headwater, &other).await.map(drop)
 }
 
+/// Gives a set of one member another `replicaSetId`, and leaves its oplog as it is.
+async fn change_id(source: &mut ReplicaSet) -> Result<()> {
+    let member = source.member_mut(0);
+    member.stop().await?;
+    let name = member.spec_mut().replica_set.take();
+    member.start_again().await?;
+
+    let local = member.client().database("local");
+    let change = doc! { "$set": { "settings.replicaSetId": bson::oid::ObjectId::new() } };
+    let configurations = local.collection::<Document>("system.replset");
+    configurations.update_one(doc! {}, change).await?;
+
+    member.stop().await?;
+    member.spec_mut().replica_set = name;
+    member.start_again().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_set_with_an_entry_at_the_same_position_is_rejected() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let name = source.name().to_owned();
+    let admin = source.client().database("admin");
+    let user = doc! { "createUser": "backup", "pwd": "old", "roles": ["backup", "clusterMonitor"] };
+    admin.run_command(user).await?;
+
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    let old_uri = uri(&source, "backup:old", &name);
+    headwater
+        .json(&["deployment", "add", "default", "--uri", &old_uri])
+        .await?;
+    until_complete(&headwater).await?;
+
+    // The new password keeps the stream out, which would see the new id first.
+    admin.run_command(doc! { "updateUser": "backup", "pwd": "new" }).await?;
+    change_id(&mut source).await?;
+    source.primary().await?;
+    refused(&headwater, &uri(&source, "backup:new", &name), "replicaSetId").await
+}
+
 /// Adds a member that votes and has no data.
 async fn add_arbiter(source: &ReplicaSet, arbiter: &Mongod) -> Result<()> {
     let admin = source.member(0).client().database("admin");
