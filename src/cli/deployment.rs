@@ -66,8 +66,8 @@ pub enum Deployment {
     },
     /// Change the filter or the connection string: a new password, other hosts, a renamed replica set
     ///
-    /// An agent tests a connection string first. The backup continues where it left off if the source still holds the last stored oplog
-    /// entry; otherwise nothing is changed.
+    /// An agent tests a connection string first. The backup continues where it left off if the source has the same replicaSetId and
+    /// still holds the last stored oplog entry; otherwise nothing is changed.
     #[command(before_help = "Examples:
   headwater deployment update shop --uri 'mongodb://backup:NEW@db1,db2/?replicaSet=rs0'
   HEADWATER_SOURCE_URI=mongodb://db1 headwater deployment update shop
