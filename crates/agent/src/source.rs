@@ -57,6 +57,13 @@ impl Source {
         }
     }
 
+    /// The `replicaSetId` of the source, if it differs from the known one. A server that hides its id counts as the same.
+    pub async fn differing_id(&self, known: &str) -> Result<Option<String>, SourceError> {
+        let (member, _) = self.reader().await?;
+        let found = member.set_id().await?;
+        Ok(found.filter(|found| found != known))
+    }
+
     /// The primary, or a mongos. A direct connection to another member has none: [`SourceError::NoPrimary`].
     pub async fn primary(&self) -> Result<(Member, Hello), SourceError> {
         let (node, hello) = self.primary_or_only_member().await?;

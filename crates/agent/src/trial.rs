@@ -98,16 +98,12 @@ async fn require_id(source: &Source, known: Option<&String>) -> Result<(), Strea
     let Some(known) = known else {
         return Ok(());
     };
+    let Some(found) = source.differing_id(known).await? else {
+        return Ok(());
+    };
 
-    let (member, _) = source.reader().await?;
-    match member.set_id().await? {
-        Some(found) if found != *known => {
-            let detail =
-                format!("it is another replica set, or a restored one: its replicaSetId is {found}, not {known}");
-            Err(StreamError::Fault(StreamProblem::OplogLost { detail }))
-        }
-        _ => Ok(()),
-    }
+    let detail = format!("it is another replica set, or a restored one: its replicaSetId is {found}, not {known}");
+    Err(StreamError::Fault(StreamProblem::OplogLost { detail }))
 }
 
 /// Waits for a member that has the entry. Fails if there is none.

@@ -155,11 +155,10 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Chooses a server at which the tail can continue, and reads from it for as long as possible.
     async fn follow(&mut self, primary_first: bool) -> Result<Pause, SourceError> {
-        if let Some(known) = &self.ctx.source_id {
-            let found = self.ctx.source.reader().await?.0.set_id().await?;
-            if found.is_some_and(|found| found != *known) {
-                return Ok(Pause::Replaced);
-            }
+        if let Some(known) = &self.ctx.source_id
+            && self.ctx.source.differing_id(known).await?.is_some()
+        {
+            return Ok(Pause::Replaced);
         }
 
         let point = resume_point::locate(&self.ctx.source, self.last, primary_first).await?;
