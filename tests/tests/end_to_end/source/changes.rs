@@ -38,26 +38,35 @@ async fn refused(headwater: &Headwater, uri: &str, reason: &str) -> Result<()> {
     Ok(())
 }
 
-/// Renames a set of one member, in the configuration that it has stored.
-pub async fn rename(source: &mut ReplicaSet, to: &str) -> Result<()> {
+/// Edits the configuration that the only member of a set has stored. A member can write there only while it runs as a standalone.
+async fn edit_stored_configuration(
+    source: &mut ReplicaSet,
+    edit: impl FnOnce(&mut Document) -> Result<()>,
+) -> Result<()> {
     let member = source.member_mut(0);
     member.stop().await?;
-    let from = member.spec_mut().replica_set.take().context("it has a name")?;
+    member.spec_mut().replica_set = None;
     member.start_again().await?;
-    let configurations = member
-        .client()
-        .database("local")
-        .collection::<Document>("system.replset");
-    let mut own = configurations
-        .find_one(doc! { "_id": &from })
-        .await?
-        .context("a configuration")?;
-    own.insert("_id", to);
-    configurations.insert_one(own).await?;
-    configurations.delete_one(doc! { "_id": &from }).await?;
+
+    // An update cannot change the `_id`, which is the name of the set.
+    let local = member.client().database("local");
+    let stored = local.collection::<Document>("system.replset");
+    let mut configuration = stored.find_one_and_delete(doc! {}).await?.context("a configuration")?;
+    edit(&mut configuration)?;
+    stored.insert_one(&configuration).await?;
+
     member.stop().await?;
-    member.spec_mut().replica_set = Some(to.to_owned());
+    member.spec_mut().replica_set = Some(configuration.get_str("_id")?.to_owned());
     member.start_again().await
+}
+
+/// Renames a set of one member.
+pub async fn rename(source: &mut ReplicaSet, to: &str) -> Result<()> {
+    edit_stored_configuration(source, |configuration| {
+        configuration.insert("_id", to);
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,19 +164,12 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
 
 /// Gives a set of one member another `replicaSetId`, and leaves its oplog as it is.
 async fn change_id(source: &mut ReplicaSet) -> Result<()> {
-    let member = source.member_mut(0);
-    member.stop().await?;
-    let name = member.spec_mut().replica_set.take();
-    member.start_again().await?;
-
-    let local = member.client().database("local");
-    let change = doc! { "$set": { "settings.replicaSetId": bson::oid::ObjectId::new() } };
-    let configurations = local.collection::<Document>("system.replset");
-    configurations.update_one(doc! {}, change).await?;
-
-    member.stop().await?;
-    member.spec_mut().replica_set = name;
-    member.start_again().await
+    edit_stored_configuration(source, |configuration| {
+        let settings = configuration.get_document_mut("settings")?;
+        settings.insert("replicaSetId", bson::oid::ObjectId::new());
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
