@@ -6,14 +6,12 @@ use std::time::Duration;
 use bson::{Document, doc};
 use headwater_model::{ReplicaSetId, Ts};
 use headwater_protocol::admin::{At, Timeline};
-use headwater_protocol::retention::HoldsView;
 
 use crate::mongo::oplog::{Effect, binary};
 use crate::mongo::{Shared, set};
 use crate::names::deployment;
 use crate::oracle::Violation;
 use crate::scenario::Draw;
-use crate::user::UserRequest;
 use crate::world::World;
 use crate::{run, time, user_actions};
 
@@ -59,7 +57,9 @@ async fn drill(world: &Rc<World>) -> Result<(), String> {
     drop_all(&source);
     tokio::time::sleep(SETTLES).await;
 
-    let held = holds(world).await?;
+    let name = deployment().ok_or("no deployment")?;
+    let held = user_actions::holds(world, &name).await;
+    let held = held.ok_or("no daemon says what is held")?;
     let hold = held
         .holds
         .first()
@@ -86,10 +86,8 @@ async fn drill(world: &Rc<World>) -> Result<(), String> {
     let restored = user_actions::restore(world, 0, &set, At::Position(last_good.into()), true).await;
     restored.ok_or("the last instant before the loss was not restored")?;
 
-    let release = UserRequest::ReleaseHold(deployment().ok_or("no deployment")?, number);
-    user_actions::ask_for::<HoldsView>(world, 0, release)
-        .await
-        .ok_or("the hold was not released")?;
+    let released = user_actions::release_hold(world, &name, number).await;
+    released.ok_or("the hold was not released")?;
     advance_time(&source, 2).await;
     match is_offered(world, &set, last_good).await? {
         true => Err("the hold was released, but the instant that it kept is still offered".to_owned()),
@@ -123,13 +121,6 @@ async fn advance_time(source: &Shared, steps: usize) {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
-}
-
-async fn holds(world: &World) -> Result<HoldsView, String> {
-    let request = UserRequest::Holds(deployment().ok_or("no deployment")?);
-    user_actions::ask_for(world, 0, request)
-        .await
-        .ok_or_else(|| "no daemon says what is held".to_owned())
 }
 
 /// Whether every entry up to this position can be restored.

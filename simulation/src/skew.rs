@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::retention::HoldsView;
 use headwater_store::backend::memory::{Fault, Method};
 use headwater_store::layout;
 use headwater_store::objects::StoreError;
@@ -16,7 +15,6 @@ use crate::oracle::Violation;
 use crate::scenario::Draw;
 use crate::store::Store;
 use crate::store_drill::failed;
-use crate::user::UserRequest;
 use crate::world::World;
 use crate::{copy, run, user_actions};
 
@@ -77,12 +75,11 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
 
 /// A source that loses oplog causes a hold, and a hold keeps its snapshots in the copy until a user releases it.
 async fn release_holds(world: &World, name: &DeploymentName) -> Result<(), Violation> {
-    let listed = user_actions::ask_for::<HoldsView>(world, 0, UserRequest::Holds(name.clone())).await;
+    let listed = user_actions::holds(world, name).await;
     let listed = listed.ok_or_else(|| failed("the holds were not listed"))?;
 
     for hold in listed.holds {
-        let release = UserRequest::ReleaseHold(name.clone(), hold.number);
-        let released = user_actions::ask_for::<HoldsView>(world, 0, release).await;
+        let released = user_actions::release_hold(world, name, hold.number).await;
         released.ok_or_else(|| failed(format!("hold {} was not released", hold.number)))?;
     }
     Ok(())

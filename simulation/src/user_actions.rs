@@ -8,7 +8,7 @@ use headwater_model::{DeploymentName, ReplicaSetId, Ts};
 use headwater_protocol::admin::{
     AddDeployment, At, ClusterView, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
 };
-use headwater_protocol::retention::{GroomRequest, ScheduleChange, SnapshotChange};
+use headwater_protocol::retention::{GroomRequest, HoldsView, ScheduleChange, SnapshotChange};
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde::de::DeserializeOwned;
@@ -149,6 +149,16 @@ pub async fn accept_clock(world: &World) -> Result<(), Violation> {
         Some(_) => Ok(()),
         None => Err(Violation::Drill("the clock was not accepted".to_owned())),
     }
+}
+
+/// Lists the holds of a deployment.
+pub async fn holds(world: &World, name: &DeploymentName) -> Option<HoldsView> {
+    ask_for(world, 0, UserRequest::Holds(name.clone())).await
+}
+
+/// Releases a hold, and returns the holds of the deployment.
+pub async fn release_hold(world: &World, name: &DeploymentName, number: u64) -> Option<HoldsView> {
+    ask_for(world, 0, UserRequest::ReleaseHold(name.clone(), number)).await
 }
 
 /// A random frequent request.
