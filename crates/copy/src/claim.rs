@@ -34,11 +34,11 @@ const FENCED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the claim and the catalog of a store allow.
 #[derive(Debug, PartialEq, Eq)]
-enum Claim {
+enum CopyStatus {
     /// It is this cluster's copy.
     Own,
     /// It is new, or only its claim was deleted.
-    Missing,
+    Unclaimed,
     /// It is the copy of the cluster from which this one was recovered.
     OfPredecessor,
     /// It is the copy of another cluster with the same deployments, such as one that was recovered from this one.
@@ -63,45 +63,62 @@ fn is_related(state: &State, stored: &StoredCatalog) -> bool {
 }
 
 /// Rejects a store in which backups would come to harm, or their loss would go unnoticed.
-async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Result<Claim, StoreError> {
+async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Result<CopyStatus, StoreError> {
     release::check(objects, Level::OWN.0, &Version::OWN.to_string()).await?;
     let own = ownership::copy_of(&state.cluster);
     let stored = newest(objects).await?;
-    let foreign = || claim_error("the store is not a copy of this cluster: give the copy an empty store");
+    let owner = ownership::owner(objects).await?;
 
-    match (ownership::owner(objects).await?, stored) {
-        (None, None) if had_backups => Err(claim_error(
-            "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
-        )),
-        (_, None)
-            if !objects
-                .list_part(layout::REPLICA_SETS, objects::Part::Outline)
-                .await?
-                .is_empty() =>
-        {
-            Err(claim_error(
-                "the store has backups but no readable catalog: give the copy an empty store",
-            ))
+    if stored.is_none() {
+        if owner.is_none() && had_backups {
+            return Err(claim_error(
+                "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
+            ));
         }
-        (None, None) => Ok(Claim::Missing),
-        (Some(claim), _) if claim == own => Ok(Claim::Own),
+        if has_backups(objects).await? {
+            return Err(claim_error(
+                "the store has backups but no readable catalog: give the copy an empty store",
+            ));
+        }
+    }
+
+    match (owner, stored) {
+        (None, None) => Ok(CopyStatus::Unclaimed),
         // Only a copy has a fence of its own, so this is not a first store that has lost its claim.
         (None, Some(stored)) if stored.plain.cluster == state.cluster => match Fence::highest(objects, "").await? {
-            Epoch(0) => Err(foreign()),
-            _ => Ok(Claim::Missing),
+            Epoch(0) => Err(foreign_store_error()),
+            _ => Ok(CopyStatus::Unclaimed),
         },
-        // The store has deployments of this cluster, and is another cluster's copy (`true`) or its first store (`false`).
-        (Some(claim), Some(stored)) if is_related(state, &stored) => match ownership::is_copy(&claim) {
-            true if state.recoveries > stored.plain.recoveries => Ok(Claim::OfPredecessor),
-            true => Ok(Claim::OfRelative),
-            false if stored.plain.recoveries > state.recoveries => Err(claim_error(&format!(
-                "cluster {claim} was recovered from this copy, and has all its backups there. Leave that store as it is: \
-                 stop this cluster if the other one replaces it, or give this one another copy"
-            ))),
-            false => Err(foreign()),
-        },
-        _ => Err(foreign()),
+        (Some(owner), _) if owner == own => Ok(CopyStatus::Own),
+        (Some(owner), Some(stored)) if is_related(state, &stored) => status_of_related(state, &owner, &stored),
+        _ => Err(foreign_store_error()),
     }
+}
+
+async fn has_backups(objects: &dyn Objects) -> Result<bool, StoreError> {
+    let listed = objects.list_part(layout::REPLICA_SETS, objects::Part::Outline).await?;
+    Ok(!listed.is_empty())
+}
+
+/// Judges a store that has deployments of this cluster, and is the copy or the first store of another one.
+fn status_of_related(state: &State, owner: &str, stored: &StoredCatalog) -> Result<CopyStatus, StoreError> {
+    let is_copy = ownership::is_copy(owner);
+    if is_copy && state.recoveries > stored.plain.recoveries {
+        Ok(CopyStatus::OfPredecessor)
+    } else if is_copy {
+        Ok(CopyStatus::OfRelative)
+    } else if stored.plain.recoveries > state.recoveries {
+        Err(claim_error(&format!(
+            "cluster {owner} was recovered from this copy, and has all its backups there. Leave that store as it is: \
+             stop this cluster if the other one replaces it, or give this one another copy"
+        )))
+    } else {
+        Err(foreign_store_error())
+    }
+}
+
+fn foreign_store_error() -> StoreError {
+    claim_error("the store is not a copy of this cluster: give the copy an empty store")
 }
 
 /// Whether another cluster writes to a copy. It is asked by a *knock*: an object in the store, which a writer answers with a
@@ -119,6 +136,12 @@ pub async fn has_writer(ctx: &NodeContext, target: &CopyTarget) -> Result<bool, 
     let before = keys().await?;
     tokio::time::sleep(target.interval + KNOCK_ANSWERED_WITHIN).await;
     Ok(!keys().await?.is_subset(&before))
+}
+
+/// Makes a clone of this cluster show itself, since it has the same claim and knows the same markers. A clone that runs answers
+/// the knock with a new marker, which the next [`Marking::check`] finds to be unknown.
+async fn knock_for_clones(ctx: &NodeContext, target: &CopyTarget) -> Result<(), StoreError> {
+    has_writer(ctx, target).await.map(drop)
 }
 
 /// Records a disagreement with a copy, and returns it as the error that ends its writer.
@@ -143,27 +166,28 @@ pub(super) async fn claim(ctx: &NodeContext, target: &CopyTarget, had_backups: b
     let is_reclaimed = state.history.is_reclaimed(&store);
     let is_disputed = state.history.disagreement(&store).is_some();
 
-    let found = inspect(objects, &state, had_backups).await?;
-    match found {
-        _ if is_reclaimed => {}
-        Claim::Missing => ownership::write_owner(objects, &own).await?,
-        // A clone of this cluster has the same claim and knows the same markers. Only the knock matters here: a cluster that
-        // still runs answers it with a new marker, which the check below then finds to be unknown.
-        Claim::Own if !is_disputed && state.history.written(&store) > 0 => _ = has_writer(ctx, target).await?,
-        Claim::Own => {}
-        // Once the predecessor was seen writing, the copy is disputed, and a later silence is not taken for its end.
-        Claim::OfPredecessor if !is_disputed => {
-            tokio::time::sleep(FENCED_WITHIN).await;
-            if has_writer(ctx, target).await? {
+    let status = inspect(objects, &state, had_backups).await?;
+    if !is_reclaimed {
+        match status {
+            CopyStatus::Unclaimed => ownership::write_owner(objects, &own).await?,
+            CopyStatus::Own if !is_disputed && state.history.written(&store) > 0 => {
+                knock_for_clones(ctx, target).await?
+            }
+            CopyStatus::Own => {}
+            // Once the predecessor was seen writing, the copy is disputed, and a later silence is not taken for its end.
+            CopyStatus::OfPredecessor if !is_disputed => {
+                tokio::time::sleep(FENCED_WITHIN).await;
+                if has_writer(ctx, target).await? {
+                    return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
+                }
+            }
+            CopyStatus::OfPredecessor | CopyStatus::OfRelative => {
                 return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
             }
         }
-        Claim::OfPredecessor | Claim::OfRelative => {
-            return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
-        }
     }
 
-    if is_reclaimed || found == Claim::OfPredecessor {
+    if is_reclaimed || status == CopyStatus::OfPredecessor {
         ownership::take_over(objects, &own).await?;
         let epoch = Fence::highest(objects, "").await?.0.saturating_add(EPOCH_GAP);
         marking.accept(ctx, objects, Epoch(epoch)).await?;
