@@ -17,7 +17,7 @@ use headwater_oplog::raw;
 use headwater_point::expiry::Expiry;
 
 /// A read can cost a request to the store, so deletions are sampled: after one read, the next `documents / SAMPLES` get its
-/// result.
+/// result. `documents` is the number in the whole head, against which a loss is measured.
 const SAMPLES: u64 = 200;
 /// The server looks for expired documents once a minute.
 const OVERDUE_SECONDS: i64 = 120;
@@ -104,7 +104,7 @@ impl ExpiryWatch {
 
         let mut expired = 0;
         for (uuid, id) in deletions {
-            expired += u64::from(self.has_expired(uuid, id, now, head).await);
+            expired += u64::from(self.count_deletion(uuid, id, now, head).await);
         }
         expired
     }
@@ -153,17 +153,19 @@ impl ExpiryWatch {
             known.made_due = 0;
         }
         known.made_due += 1;
+        // The document is due within `soon_s`. The server gets as long again to delete it, beside its usual delay.
         known.made_due_until_s = now + 2 * self.soon_s + OVERDUE_SECONDS;
     }
 
     /// Counts the deletion of a document, and returns whether it was ordinary expiry.
-    async fn has_expired(&mut self, uuid: CollectionUuid, id: &[u8], now: i64, head: &Head) -> bool {
+    async fn count_deletion(&mut self, uuid: CollectionUuid, id: &[u8], now: i64, head: &Head) -> bool {
         let Some(known) = self.collections.get_mut(&uuid) else {
             return false;
         };
         let is_older_than_watch = take_one(&mut known.older_than_watch);
-        let is_counted = head.collection(uuid).is_some_and(|found| found.live_documents() > 0);
-        if !is_counted || take_one(&mut known.older_than_rule) {
+        // Only live documents can count as lost, so the deletion of others needs no excuse.
+        let has_live_documents = head.collection(uuid).is_some_and(|found| found.live_documents() > 0);
+        if !has_live_documents || take_one(&mut known.older_than_rule) {
             return false;
         }
         if now <= known.made_due_until_s && take_one(&mut known.made_due) {

@@ -55,18 +55,18 @@ pub struct SyncActor {
     doubtful_rounds: u32,
 }
 
-/// The state of the requests for missing documents.
+/// The state of one round of requests for missing and doubtful documents. Each round begins with a new one.
 struct FetchState {
     /// The latest position at which the agent has read one of them.
     observed: Optime,
-    /// Whether all requests are answered.
-    has_arrived: bool,
+    /// Whether all requests are answered, and their documents are in the head. Only then may it be validated.
+    are_all_answered: bool,
 }
 
 impl FetchState {
     const NOTHING_YET: FetchState = FetchState {
         observed: Optime::ZERO,
-        has_arrived: false,
+        are_all_answered: false,
     };
 }
 
@@ -195,7 +195,7 @@ impl SyncActor {
         }
 
         self.require_dropped().await?;
-        self.ask_for_documents().await?;
+        self.compact_and_request_documents().await?;
         self.enter_phase(record, Phase::FetchingMissing).await?;
         Ok(NextStep::Again)
     }
@@ -213,7 +213,7 @@ impl SyncActor {
     }
 
     /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
-    async fn ask_for_documents(&mut self) -> Result<bool, WorkError> {
+    async fn compact_and_request_documents(&mut self) -> Result<bool, WorkError> {
         let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
         let missing = head_store.compact_all().await?;
         let mut doubtful = head_store.head.take_doubtful();
@@ -299,22 +299,20 @@ impl SyncActor {
         let task = async move {
             submit(&set.ctx.control, command).await?;
             let (_, record) = set.record()?;
-            let image = match &record.recovery_image {
-                Some(image) if phase == Phase::Complete => image,
-                _ => {
-                    tracing::info!("initial sync: {}", phase.text());
-                    return Ok(());
-                }
-            };
-
-            tracing::info!(
-                documents = image.documents,
-                bytes = image.logical_bytes,
-                seconds = began.elapsed().as_secs(),
-                "initial sync: complete"
-            );
-            // Never earlier: until the recovery image is published, the slices are the only copy.
-            log_failed_cleanup("the slices of the initial sync", sync.remove_all().await);
+            if phase == Phase::Complete
+                && let Some(image) = &record.recovery_image
+            {
+                tracing::info!(
+                    documents = image.documents,
+                    bytes = image.logical_bytes,
+                    seconds = began.elapsed().as_secs(),
+                    "initial sync: complete"
+                );
+                // Never earlier: until the recovery image is published, the slices are the only copy.
+                log_failed_cleanup("the slices of the initial sync", sync.remove_all().await);
+            } else {
+                tracing::info!("initial sync: {}", phase.text());
+            }
             Ok::<(), WorkError>(())
         };
         self.set.ctx.host.spawn_watched(task).detach().await?
@@ -329,7 +327,7 @@ impl SyncActor {
         };
 
         let head_store = self.head_store.as_mut().ok_or_else(no_head_error)?;
-        if !fetch_state.has_arrived {
+        if !fetch_state.are_all_answered {
             let (arrived, is_all) = self.fetches.take_arrived();
             for fetched in arrived {
                 fetch_state.observed = fetch_state.observed.max(fetched.observed);
@@ -344,7 +342,7 @@ impl SyncActor {
             if !is_all {
                 return Ok(NextStep::Soon);
             }
-            fetch_state.has_arrived = true;
+            fetch_state.are_all_answered = true;
         }
 
         let observed = fetch_state.observed;
@@ -359,17 +357,17 @@ impl SyncActor {
     async fn validate(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         // The phase alone says nothing about this head, because the command that sets it may arrive late or twice.
         let observed = match &self.fetch_state {
-            Some(fetch_state) if fetch_state.has_arrived => fetch_state.observed,
+            Some(fetch_state) if fetch_state.are_all_answered => fetch_state.observed,
             _ => return self.fetch_missing(record).await,
         };
 
         // An earlier attempt may have recorded a later position.
         let stop = record.sync_stop.unwrap_or(Optime::ZERO);
-        let from = observed.max(stop).max(record.consistent_from.unwrap_or(Optime::ZERO));
-        if !self.apply_until(from).await? {
+        let consistent_from = observed.max(stop).max(record.consistent_from.unwrap_or(Optime::ZERO));
+        if !self.apply_until(consistent_from).await? {
             return Ok(NextStep::Soon);
         }
-        if self.ask_for_documents().await? {
+        if self.compact_and_request_documents().await? {
             // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
             self.enter_phase(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
@@ -380,7 +378,7 @@ impl SyncActor {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
             epoch: record.epoch,
-            from,
+            from: consistent_from,
         };
         submit(&self.set.ctx.control, command).await?;
         let (_, record) = self.set.record()?;
