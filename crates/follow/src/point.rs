@@ -277,8 +277,8 @@ fn as_sources(catalog: &Catalog<PointInTimeData>) -> Catalog<dyn Source> {
     Catalog {
         config: source(&catalog.config),
         routing: catalog.routing.clone(),
-        held: catalog
-            .held
+        config_before_deletion: catalog
+            .config_before_deletion
             .iter()
             .map(|(name, data)| (name.clone(), source(data)))
             .collect(),

@@ -158,8 +158,7 @@ pub async fn resolve<O: Opener>(
     }
 
     // Rule 1: a deleted row stays in force until its primary shard has followed.
-    // `held` has the config servers as they were before each such deletion.
-    let mut held = BTreeMap::new();
+    let mut config_before_deletion = BTreeMap::new();
     for shard in &shards {
         let of_shard = begun
             .iter()
@@ -175,7 +174,7 @@ pub async fn resolve<O: Opener>(
                 .open(&members.config, &history.plan(before), Need::Config)
                 .await?;
             if routing.hold(&name, &Routing::read(&*earlier).await?) {
-                held.insert(name, earlier);
+                config_before_deletion.insert(name, earlier);
             }
         }
     }
@@ -192,7 +191,7 @@ pub async fn resolve<O: Opener>(
             .collect(),
         config,
         routing,
-        held,
+        config_before_deletion,
         doubts: Vec::new(),
     };
     for operation in without_history {

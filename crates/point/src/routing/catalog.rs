@@ -219,10 +219,10 @@ pub struct Resolved<D: ?Sized> {
 pub struct Catalog<D: ?Sized> {
     /// The config servers.
     pub config: Arc<D>,
-    /// The rows in force.
+    /// The routing tables at this instant, with the deleted rows that rule 1 keeps in force.
     pub routing: Routing,
-    /// The deleted rows among them, each with the config servers before its deletion.
-    pub held: BTreeMap<Namespace, Arc<D>>,
+    /// For each collection whose deleted row rule 1 keeps, the data of the config servers just before that deletion.
+    pub config_before_deletion: BTreeMap<Namespace, Arc<D>>,
     /// The shards.
     pub shards: BTreeMap<String, Arc<D>>,
     /// The collections.

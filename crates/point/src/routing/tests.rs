@@ -119,7 +119,7 @@ fn catalog(shards: [InMemoryCollections; 2]) -> Catalog<dyn Source> {
         collections: Catalog::resolve(&routing(), local.collect()),
         config: Arc::new(config()),
         routing: routing(),
-        held: BTreeMap::new(),
+        config_before_deletion: BTreeMap::new(),
         doubts: Vec::new(),
         shards,
     }

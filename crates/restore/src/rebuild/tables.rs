@@ -28,7 +28,7 @@ pub(crate) const TABLES: [&str; 6] = ["databases", "collections", "chunks", "tag
 /// The tables with documents about single collections.
 const OF_COLLECTIONS: [&str; 3] = ["collections", "chunks", "tags"];
 
-/// Writes the tables, with the rows in force; documents that exist already stay. Adds what the user should know to the result.
+/// Writes the tables; documents that exist already stay. Adds what the user should know to the result.
 pub(super) async fn write(
     catalog: &Catalog<dyn Source>,
     to: &Target,
@@ -64,14 +64,23 @@ pub(super) async fn write(
     Ok(())
 }
 
+/// Which state of an old table some rows come from.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    /// The table at the point in time.
+    PointInTime,
+    /// An earlier state, which supplies only the rows of this collection. The config servers have deleted its row, as for a drop,
+    /// but the collection exists until its primary shard has followed.
+    BeforeDeletionOf(&'a Namespace),
+}
+
 /// One table of the new cluster.
 pub(crate) struct TableRows<'a> {
     namespace: Namespace,
     catalog: &'a Catalog<dyn Source>,
     adapter: &'a TableAdapter,
-    /// The sources of rows, which are read from last to first. The one without a name is the table at the point in time. One with
-    /// a name is an earlier state of the table, and supplies only the rows of that collection; see `Catalog::held`.
-    parts: Vec<(Option<&'a Namespace>, Box<dyn Rows + 'a>)>,
+    /// The sources of rows, which are read from last to first.
+    parts: Vec<(Origin<'a>, Box<dyn Rows + 'a>)>,
 }
 
 #[async_trait]
@@ -79,17 +88,17 @@ impl Rows for TableRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let mut adapted = Vec::new();
         while adapted.is_empty()
-            && let Some((held, rows)) = self.parts.last_mut()
+            && let Some((origin, rows)) = self.parts.last_mut()
         {
-            let held = *held;
+            let origin = *origin;
             let batch = rows.next_batch().await?;
             if batch.is_empty() {
                 self.parts.pop();
             }
 
-            let is_wanted = |name: &Namespace| match held {
-                Some(held) => name == held,
-                None => !self.catalog.held.contains_key(name),
+            let is_wanted = |name: &Namespace| match origin {
+                Origin::BeforeDeletionOf(deleted) => name == deleted,
+                Origin::PointInTime => !self.catalog.config_before_deletion.contains_key(name),
             };
             let damaged = |detail: String| SourceError::malformed(&self.namespace, detail);
             for row in batch {
@@ -126,7 +135,7 @@ pub(crate) struct TableAdapter {
     /// The release of the new config servers.
     release: Release,
     /// The collections that get a row in `config.collections`. Sessions and those that an operation is filling get none.
-    rows: BTreeMap<CollectionUuid, Namespace>,
+    names_by_uuid: BTreeMap<CollectionUuid, Namespace>,
     /// The replica sets of the new shards.
     shards: Vec<Acknowledgers>,
     remarks: Mutex<Vec<String>>,
@@ -147,7 +156,7 @@ impl TableAdapter {
         TableAdapter {
             hosts,
             release,
-            rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
+            names_by_uuid: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
             shards,
             remarks: Mutex::default(),
             left_out: Mutex::default(),
@@ -163,14 +172,14 @@ impl TableAdapter {
         let namespace = Namespace::new("config", table);
         let mut parts = Vec::new();
         if OF_COLLECTIONS.contains(&table) {
-            for (held, earlier) in &catalog.held {
+            for (deleted, earlier) in &catalog.config_before_deletion {
                 if let Some(rows) = rows_by_name(&**earlier, &namespace).await? {
-                    parts.push((Some(held), rows));
+                    parts.push((Origin::BeforeDeletionOf(deleted), rows));
                 }
             }
         }
         if let Some(rows) = rows_by_name(&*catalog.config, &namespace).await? {
-            parts.push((None, rows));
+            parts.push((Origin::PointInTime, rows));
         }
 
         Ok(TableRows {
@@ -213,7 +222,7 @@ impl TableAdapter {
             "chunks" | "tags" => {
                 let named = document.get_str("ns").ok().and_then(Namespace::parse);
                 let named = named.filter(|name| name.db != "config" && !is_copy_of_resharding(name));
-                let name = uuid_in(&document).map_or(named.as_ref(), |uuid| self.rows.get(&uuid))?;
+                let name = uuid_in(&document).map_or(named.as_ref(), |uuid| self.names_by_uuid.get(&uuid))?;
                 is_wanted(name).then_some(document)
             }
             _ => Some(document),
@@ -221,7 +230,11 @@ impl TableAdapter {
     }
 
     fn adapt_collection_row(&self, mut document: Document, is_wanted: NameFilter<'_>) -> Option<Document> {
-        let name = self.rows.get(&uuid_in(&document)?).filter(|name| is_wanted(name))?;
+        let name = self
+            .names_by_uuid
+            .get(&uuid_in(&document)?)
+            .filter(|name| is_wanted(name))?;
+        // A rename keeps the UUID, so only the row under the name of the point in time counts.
         if document.get_str("_id").ok()? != name.to_string() {
             return None;
         }
@@ -253,7 +266,7 @@ mod tests {
         let mut adapter = TableAdapter {
             hosts: [("sh0".to_owned(), "rs/new:1".to_owned())].into(),
             release: (6, 0),
-            rows: [(1, "c"), (4, "r"), (5, "held")]
+            names_by_uuid: [(1, "c"), (4, "r"), (5, "held")]
                 .map(|(n, name)| (CollectionUuid([n; 16]), Namespace::new("d", name)))
                 .into(),
             shards: vec![Acknowledgers::untagged(3), Acknowledgers::untagged(2)],
