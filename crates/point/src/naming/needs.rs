@@ -30,19 +30,22 @@ fn needs(item: &Item) -> Vec<(Dependency, Namespace)> {
     let states = state::collections(item)
         .into_values()
         .map(|name| (Dependency::State, name));
+    let partner = gridfs_partner(item).map(|name| named(Dependency::GridFs, name));
+    states.chain(partner).collect()
+}
 
-    let bucket = item
-        .to
-        .coll
-        .rsplit_once('.')
-        .map_or(item.to.coll.as_str(), |(bucket, _)| bucket);
-    let other = match item.from.coll.rsplit_once('.') {
-        Some((_, "files")) => Some("chunks"),
-        Some((_, "chunks")) => Some("files"),
-        _ => None,
+/// The target's name of the other collection in an item's GridFS bucket. The name at the source says which half the item is,
+/// since a rename may have changed its suffix.
+fn gridfs_partner(item: &Item) -> Option<String> {
+    let suffix = match item.from.coll.rsplit_once('.')? {
+        (_, "files") => "chunks",
+        (_, "chunks") => "files",
+        _ => return None,
     };
-    let other = other.map(|other| named(Dependency::GridFs, format!("{bucket}.{other}")));
-    states.chain(other).collect()
+
+    let name = item.to.coll.as_str();
+    let bucket = name.rsplit_once('.').map_or(name, |(bucket, _)| bucket);
+    Some(format!("{bucket}.{suffix}"))
 }
 
 /// The collections at the target whose documents must be of the same instant as those of an item.
@@ -61,12 +64,16 @@ pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, available: &BTreeMap<Nam
         .filter_map(|item| Some((item, available.get(&item.from)?)))
     {
         let to = &item.to;
-        for ((dependency, needed), (_, origin)) in needs(item).into_iter().zip(needs(stored)) {
-            let fix = match chosen.get(&origin) {
-                _ if !available.contains_key(&origin) => continue,
-                Some(other) if other.to == needed => continue,
-                Some(_) => format!("rename {origin} to match"),
-                None => format!("restore {origin} too, unless the target has it"),
+        // `stored` is the same item before renaming, so both lists have the same needs in the same order.
+        for ((dependency, at_target), (_, at_source)) in needs(item).into_iter().zip(needs(stored)) {
+            if !available.contains_key(&at_source) {
+                continue;
+            }
+
+            let fix = match chosen.get(&at_source) {
+                Some(other) if other.to == at_target => continue,
+                Some(_) => format!("rename {at_source} to match"),
+                None => format!("restore {at_source} too, unless the target has it"),
             };
             let reason = match dependency {
                 Dependency::Read => "which the view reads",
@@ -74,7 +81,7 @@ pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, available: &BTreeMap<Nam
                 Dependency::State => continue,
                 Dependency::GridFs => "the other half of its GridFS bucket",
             };
-            remarks.insert(format!("{to} needs {needed}, {reason}: {fix}"));
+            remarks.insert(format!("{to} needs {at_target}, {reason}: {fix}"));
         }
 
         // Only the clients know which collection is the key vault.
