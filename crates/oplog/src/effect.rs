@@ -22,10 +22,10 @@ pub enum Effect {
         key: DocumentKey,
         /// The whole document.
         doc: Bytes,
-        /// Whether the source had no document with this key. If so, it is the last one of a capped collection. The copy
+        /// Whether it becomes the last document of a capped collection, because the source had none with this key. The copy
         /// may still have an old one: the source removed it without logging that, or a scan read it after this entry.
-        /// If not, the document keeps the place of the old one.
-        is_new: bool,
+        /// Otherwise the document keeps the place of the old one.
+        moves_to_capped_end: bool,
         /// Whether the source inserted it, so that there is one document more.
         inserted: bool,
     },

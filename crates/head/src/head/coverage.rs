@@ -216,7 +216,7 @@ fn effects_of_page(
                 named: Bytes::new(),
                 key,
                 doc,
-                is_new: true,
+                moves_to_capped_end: true,
                 inserted: true,
             });
         }

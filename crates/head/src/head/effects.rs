@@ -95,19 +95,20 @@ impl Head {
                 named,
                 key,
                 doc,
-                is_new,
+                moves_to_capped_end,
                 inserted,
             } => {
                 if let Some(collection) = self.collections.get_mut(&uuid) {
                     let place = collection.take_place();
                     // A document that the source removed without logging may still be here. An insert must not inherit
                     // its place.
-                    let is_new = is_new || (inserted && !collection.untrimmed_states.is_empty());
+                    let moves_to_capped_end =
+                        moves_to_capped_end || (inserted && !collection.untrimmed_states.is_empty());
                     let amount_after =
                         amount_before(collection).map(|before| if inserted { before.plus(doc.len()) } else { before });
                     let record = Record::Document {
                         doc,
-                        place: if is_new { place.fresh() } else { place },
+                        place: if moves_to_capped_end { place.fresh() } else { place },
                     };
 
                     let grown = collection.put(key.0, record, amount_after)?;
@@ -257,7 +258,7 @@ impl Head {
                     named,
                     key,
                     doc: definition.clone(),
-                    is_new: false,
+                    moves_to_capped_end: false,
                     inserted: true,
                 },
                 None => Effect::Delete { collection, named, key },

@@ -132,7 +132,7 @@ impl Head {
                     named,
                     key,
                     doc,
-                    is_new: false,
+                    moves_to_capped_end: false,
                     inserted: false,
                 },
                 Record::Deleted | Record::Changes(_) => Effect::Delete { collection, named, key },

@@ -43,7 +43,7 @@ pub fn interpret(
             key: DocumentKey::of_document(operation.o)?,
             doc: bytes.slice_ref(operation.o),
             // Where updates are upserts, inserts may also replace a document.
-            is_new: rules.capped_removals_unlogged || !rules.upsert,
+            moves_to_capped_end: rules.capped_removals_unlogged || !rules.upsert,
             inserted: true,
         },
         Op::Delete => Effect::Delete {
@@ -51,6 +51,7 @@ pub fn interpret(
             named,
             key: DocumentKey::of_document(operation.o)?,
         },
+        // The caller handles commands and no-ops, so this is an update.
         _ => {
             let id = raw::id_of(operation.o2.ok_or(BsonError::NoField("o2"))?)?;
             let key = DocumentKey::of_id(id.kind, id.value)?;
@@ -61,7 +62,7 @@ pub fn interpret(
                     named,
                     key,
                     doc: with_id_first(bytes, operation.o)?,
-                    is_new: false,
+                    moves_to_capped_end: false,
                     inserted: false,
                 },
                 Update::Part(body) => {
@@ -134,7 +135,7 @@ fn read_update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, Entr
 }
 
 fn read_modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
-    // In a user's `applyOps`, names are in the order of the user, not of the server.
+    // Upserts come from a user's `applyOps`, where names are in the order of the user, not of the server.
     let visible_order = if rules.upsert {
         None
     } else {

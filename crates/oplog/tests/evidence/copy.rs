@@ -133,11 +133,11 @@ impl Copy {
                 collection,
                 key,
                 doc,
-                is_new,
+                moves_to_capped_end,
                 ..
             } => self.with(collection, |found| {
                 let place = found.next_place();
-                let place = if is_new { place.fresh() } else { place };
+                let place = if moves_to_capped_end { place.fresh() } else { place };
                 found.add(key, Record::Document { doc, place });
                 found.trim(version);
             }),
