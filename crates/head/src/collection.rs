@@ -54,6 +54,7 @@ pub struct Collection {
     /// The inserts that the agent has left out since the head was opened.
     pub(crate) omitted_inserts: u64,
     capped: bool,
+    /// In a capped collection, the place of the next new document.
     pub(crate) next_place: u64,
     pub(crate) layers: Vec<Layer>,
     pub(crate) frozen: Vec<Arc<Table>>,
@@ -65,7 +66,7 @@ pub struct Collection {
     /// The running count of its documents and bytes, kept from the oplog; `None` after a change whose effect on that is not
     /// known. See [`Collection::amount`].
     pub(crate) running_amount: Option<Amount>,
-    /// Whether it is included in [`crate::live::Live`].
+    /// Whether its documents count in [`crate::live::Live`], the totals in which a sudden loss shows.
     pub(crate) is_live: bool,
     /// Unique within the head, and renewed when the collection is cleared. The result of a job for another generation
     /// is dropped.
@@ -75,8 +76,9 @@ pub struct Collection {
     pub(crate) untrimmed_states: Vec<Collection>,
     /// What the last compaction found, so that the next does not repeat its work.
     pub(crate) compaction_memo: CompactionMemo,
-    /// How many layers it had when it was opened or last cleared.
-    pub(crate) inherited: usize,
+    /// How many layers it had when it was opened or last cleared. A replay compacts only the layers above these, so that
+    /// it does not copy the image into its scratch space.
+    pub(crate) inherited_layers: usize,
     /// Lost subtrees that scans and lookups treat as empty, while a repair reads their ranges from the source again. If an update
     /// then cannot be applied, its document counts as absent. Set only during [`crate::Head::as_if_without`].
     pub(crate) lost_subtrees: Option<Arc<BTreeSet<BlockId>>>,
@@ -150,7 +152,7 @@ pub struct Definition {
     pub next_place: u64,
     /// Its layers, bottom first.
     pub layers: Vec<Layer>,
-    /// What the layers hold, if they are not settled and it is known.
+    /// What the layers hold, if that is known. Only a stack that is not settled needs it.
     pub amount: Option<Amount>,
     /// See [`Collection::is_partial`]. Its layers are then those of an unfinished copy.
     pub is_partial: bool,
@@ -203,7 +205,7 @@ impl Collection {
             indexes,
             mixed_schema,
             next_place,
-            inherited: layers.len(),
+            inherited_layers: layers.len(),
             layers,
             frozen: Vec::new(),
             active: Table::default(),
@@ -352,7 +354,8 @@ impl Collection {
         self.untrimmed_states.push(copy);
     }
 
-    /// Removes all documents. The running amount needs no reset, since an empty collection is settled.
+    /// Removes all documents. The running amount needs no reset, since an empty collection is settled. `next_place` stays,
+    /// since only the order of places matters. The caller decides whether the collection is partial.
     pub(crate) fn clear(&mut self, generation: u64) {
         self.untrimmed_states.clear();
         self.layers.clear();
@@ -362,7 +365,7 @@ impl Collection {
         self.estimated_documents = 0;
         self.generation = generation;
         self.compaction_memo = CompactionMemo::default();
-        self.inherited = 0;
+        self.inherited_layers = 0;
     }
 
     /// The place of a new document in natural order.

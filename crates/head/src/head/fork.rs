@@ -42,7 +42,7 @@ impl Head {
             copy.frozen.clone_from(&collection.frozen);
             copy.estimated_documents = collection.estimated_documents;
             copy.is_live = collection.is_live;
-            copy.inherited = collection.inherited;
+            copy.inherited_layers = collection.inherited_layers;
             fork.collections.insert(*uuid, copy);
         }
         Some(fork)

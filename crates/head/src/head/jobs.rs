@@ -86,7 +86,7 @@ impl Head {
     /// Compactions that leave the layers alone with which the head was opened. A replay writes to scratch space, into which
     /// they must not be copied.
     pub fn plan_compaction_of_new_layers(&self) -> Vec<CompactionJob> {
-        let job = |collection: &Collection| CompactionJob::above(collection, collection.inherited);
+        let job = |collection: &Collection| CompactionJob::above(collection, collection.inherited_layers);
         self.collections.values().filter_map(job).collect()
     }
 
