@@ -259,7 +259,7 @@ impl<'a> Activity<'a> {
             is_transaction: event.origin.is_some_and(|origin| origin.is_transaction),
             value: written.without_dates,
             dates: written.values ^ written.without_dates,
-            traits: written.traits,
+            fingerprints: written.fingerprints,
             replaced: 0,
             key: document as u32,
             id_changes: order.is_ne().into(),
@@ -380,7 +380,7 @@ impl<'a> Activity<'a> {
         {
             let replaced = Replaced::of(before, after);
             mark.replaced = replaced.paths;
-            mark.traits = replaced.traits;
+            mark.fingerprints = replaced.fingerprints;
         }
     }
 

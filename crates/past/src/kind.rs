@@ -22,8 +22,8 @@ pub(crate) const OTHER_FIELDS: &str = ",";
 const ANY_NAME: &str = "#";
 /// A name with so many digits is data, unlike `address2` or `sha256`.
 const DIGITS_OF_DATA: usize = 4;
-/// Values that agree in so many bytes have one trait, so that long texts cost nothing.
-const TRAIT_BYTES: usize = 32;
+/// Only so many bytes of a value go into [`Fingerprints`], so that long texts cost nothing.
+const FINGERPRINT_BYTES: usize = 32;
 
 /// A kind of change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,28 +35,28 @@ pub(crate) struct Kind {
     pub fields: String,
 }
 
-/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. Traits show what
+/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. They show what
 /// changes have in common even if a framework adds a different version or tag to each.
-pub(crate) type Traits = [u8; 16];
+pub(crate) type Fingerprints = [u8; 16];
 
-/// What a change wrote. All but `traits` needs an update that is logged as a difference.
+/// What a change wrote. A whole document sets only `fingerprints`; the other fields need a `$v: 2` update.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Written {
     /// The hash of the values, which does not depend on whether the fields existed; 0 if there are none.
     pub values: u32,
-    /// The same with only the names of dates, since frameworks write the time with every update.
+    /// Like `values`, but a date contributes only its field name, since frameworks write the time with every update.
     pub without_dates: u32,
-    pub traits: Traits,
+    pub fingerprints: Fingerprints,
     adds: bool,
     overwrites: bool,
 }
 
 impl Written {
-    fn add_trait(&mut self, field: Element<'_>) {
+    fn add_fingerprint(&mut self, field: Element<'_>) {
         if field.kind != kind::DATE
-            && let Some(free) = self.traits.iter_mut().find(|byte| **byte == 0)
+            && let Some(free) = self.fingerprints.iter_mut().find(|byte| **byte == 0)
         {
-            let begin = &field.value[..field.value.len().min(TRAIT_BYTES)];
+            let begin = &field.value[..field.value.len().min(FINGERPRINT_BYTES)];
             *free = 1 + (hash(&[begin]) % 255) as u8;
         }
     }
@@ -106,7 +106,8 @@ impl Kind {
     pub fn generalized(mut self) -> Kind {
         let is_data = |name: &str| {
             let digits = name.bytes().filter(u8::is_ascii_digit).count();
-            digits >= name.len().clamp(1, DIGITS_OF_DATA)
+            let is_number = digits > 0 && digits == name.len();
+            is_number || digits >= DIGITS_OF_DATA
         };
 
         if self.fields.split([',', '.']).any(is_data) {
@@ -162,14 +163,17 @@ pub(crate) fn fields_of(operation: Operation, record: &Record) -> String {
 fn read_record(operation: Operation, record: &Record) -> (String, Written) {
     let mut written = Written::default();
     if let Record::Document { doc, .. } = record {
-        let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Traits>());
+        let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Fingerprints>());
         for field in fields {
-            written.add_trait(field);
+            written.add_fingerprint(field);
         }
     }
 
+    if operation != Operation::Update {
+        return (String::new(), written);
+    }
+
     let body = match record {
-        _ if operation != Operation::Update => return (String::new(), written),
         Record::Changes(changes) => changes.first().map(|change| &change.body),
         _ => None,
     };
@@ -178,7 +182,8 @@ fn read_record(operation: Operation, record: &Record) -> (String, Written) {
     match body {
         Some(ChangeBody::V2(diff)) => {
             let hashes = read_diff(diff, "", &mut paths, &mut written);
-            [written.values, written.without_dates] = hashes.map(|hash| hash as u32);
+            written.values = hashes.all as u32;
+            written.without_dates = hashes.without_dates as u32;
         }
         Some(ChangeBody::V1 { modifiers, .. }) => {
             let operators = raw::elements(modifiers)
@@ -199,36 +204,46 @@ fn read_record(operation: Operation, record: &Record) -> (String, Written) {
     (canonical(&paths.join(",")), written)
 }
 
-/// Adds the paths of a `$v: 2` update to `paths`, and returns the hashes of its values, with and without dates.
+/// The hashes behind [`Written::values`] and [`Written::without_dates`].
+#[derive(Default)]
+struct ValueHashes {
+    all: u64,
+    without_dates: u64,
+}
+
+/// Adds the paths of a `$v: 2` update to `paths`, and returns the hashes of its values.
 ///
 /// The sections `i`, `u` and `d` have inserted, updated and deleted fields. `sNAME` has the diff of the field `NAME`, which
 /// begins with `a` if that is an array.
-fn read_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Written) -> [u64; 2] {
+fn read_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Written) -> ValueHashes {
     let path = |name: &[u8]| [prefix, &String::from_utf8_lossy(name)].concat();
     // XOR makes the hashes independent of the order of the fields.
-    let mut hashes = [0; 2];
-    let mut add = |[all, without_dates]: [u64; 2]| hashes = [hashes[0] ^ all, hashes[1] ^ without_dates];
+    let mut hashes = ValueHashes::default();
 
     for section in raw::elements(diff).flatten() {
         let mut fields = raw::elements(section.value).flatten();
         match section.name.strip_prefix(b"s") {
             Some(name) if fields.next().is_some_and(|first| first.name == b"a") => {
                 paths.push(path(name));
-                add([hash(&[name, section.value]); 2]);
+                let of_array = hash(&[name, section.value]);
+                hashes.all ^= of_array;
+                hashes.without_dates ^= of_array;
             }
             Some(name) => {
                 let inner = read_diff(section.value, &(path(name) + "."), paths, written);
-                add(inner.map(|inner| hash(&[name, &inner.to_be_bytes()])));
+                hashes.all ^= hash(&[name, &inner.all.to_be_bytes()]);
+                hashes.without_dates ^= hash(&[name, &inner.without_dates.to_be_bytes()]);
             }
             None => {
                 written.adds |= section.name == b"i";
                 written.overwrites |= section.name != b"i";
                 for field in fields {
                     paths.push(path(field.name));
-                    written.add_trait(field);
+                    written.add_fingerprint(field);
                     let value = hash(&[field.name, field.value]);
                     let is_date = field.kind == kind::DATE;
-                    add([value, if is_date { hash(&[field.name]) } else { value }]);
+                    hashes.all ^= value;
+                    hashes.without_dates ^= if is_date { hash(&[field.name]) } else { value };
                 }
             }
         }

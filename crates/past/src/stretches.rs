@@ -15,9 +15,14 @@ pub struct Stretch {
 }
 
 impl Stretch {
+    /// The position after which the stretch begins.
+    fn since(&self) -> Ts {
+        self.start.until
+    }
+
     /// The stretch up to `until`, if it has every change between the two positions.
     pub(crate) fn covering(&self, since: Ts, until: Ts) -> Option<Stretch> {
-        if since < self.start.until || self.until < until {
+        if since < self.since() || self.until < until {
             return None;
         }
         Some(Stretch {
@@ -29,12 +34,12 @@ impl Stretch {
     /// The stretch with up to so many seconds before it, as far as its image allows.
     pub fn begun_earlier(&self, seconds: u32) -> Stretch {
         let base = self.start.base.clone();
-        let until = Ts::new(self.start.until.seconds().saturating_sub(seconds), 0).max(base.at.ts);
+        let since = Ts::new(self.since().seconds().saturating_sub(seconds), 0).max(base.at.ts);
         Stretch {
             start: Plan {
-                verbatim: until == base.at.ts,
+                verbatim: since == base.at.ts,
                 base,
-                until,
+                until: since,
             },
             until: self.until,
         }
@@ -43,8 +48,9 @@ impl Stretch {
 
 /// The stretches that cover everything restorable from `since` to `until`, oldest first.
 pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: Ts) -> Vec<Stretch> {
-    let reach = |base| Some((base, restorable(std::slice::from_ref(base), ranges).first()?.to));
-    let mut usable: Vec<(&Base, Ts)> = bases.iter().filter_map(reach).collect();
+    // The *reach* of an image is the last position that can be restored from it.
+    let with_reach = |base| Some((base, restorable(std::slice::from_ref(base), ranges).first()?.to));
+    let mut usable: Vec<(&Base, Ts)> = bases.iter().filter_map(with_reach).collect();
     usable.retain(|(base, reach)| *reach >= since && base.at.ts <= until);
     usable.sort_by_key(|(base, _)| (base.at.ts, base.incarnation));
 
@@ -67,7 +73,10 @@ pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: T
         });
 
         covered = reach;
-        usable.retain(|(_, reach)| *reach > covered && covered < until);
+        if covered >= until {
+            break;
+        }
+        usable.retain(|(_, reach)| *reach > covered);
     }
     found
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use headwater_oplog::raw::{self, Element, kind};
 
 use crate::change_set::hash;
-use crate::kind::Traits;
+use crate::kind::Fingerprints;
 use crate::versions::add_differing_paths;
 
 /// The fields by which other documents refer to a document.
@@ -94,7 +94,7 @@ pub(crate) struct Replaced {
     /// The hash of the paths, which is never 0.
     pub paths: u32,
     /// Hashes of the new values other than dates, each in the slot that the hash of its path selects.
-    pub traits: Traits,
+    pub fingerprints: Fingerprints,
 }
 
 impl Replaced {
@@ -102,16 +102,16 @@ impl Replaced {
         let mut paths = Vec::new();
         add_differing_paths(before, after, "", &mut paths);
 
-        let mut traits = Traits::default();
+        let mut fingerprints = Fingerprints::default();
         for path in &paths {
             if let Some(field) = at_path(after, path).filter(|field| field.kind != kind::DATE) {
-                let slot = hash(&[path.as_bytes()]) as usize % traits.len();
-                traits[slot] = 1 + (hash(&[field.value]) % 255) as u8;
+                let slot = hash(&[path.as_bytes()]) as usize % fingerprints.len();
+                fingerprints[slot] = 1 + (hash(&[field.value]) % 255) as u8;
             }
         }
         Replaced {
             paths: hash(&[paths.join(",").as_bytes()]) as u32 | 1,
-            traits,
+            fingerprints,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use headwater_model::Ts;
 
 use crate::change_set::Writer;
-use crate::kind::Traits;
+use crate::kind::Fingerprints;
 use crate::runs::RunId;
 
 /// A time or a duration in milliseconds.
@@ -53,7 +53,7 @@ pub(crate) struct Mark {
     /// The same for their dates.
     pub dates: u32,
     /// The hashes of single written values; a slot is 0 unless all of the changes agree in it.
-    pub traits: Traits,
+    pub fingerprints: Fingerprints,
     /// The hash of the paths that a single replacement has changed, if its document was read; else 0.
     pub replaced: u32,
     /// The hash of the first `_id`.
@@ -96,7 +96,7 @@ impl Mark {
         if self.dates != next.dates {
             self.dates = 0;
         }
-        for (own, theirs) in self.traits.iter_mut().zip(next.traits) {
+        for (own, theirs) in self.fingerprints.iter_mut().zip(next.fingerprints) {
             if *own != theirs {
                 *own = 0;
             }

@@ -104,9 +104,9 @@ impl Precedents<'_> {
 
     /// Whether updates write what most earlier ones of their kind did, as in marking messages as read.
     fn writes_usual_values(&self, suspect: &Suspect<'_>, marks: &[&Mark]) -> bool {
-        // Each slot of `traits` has the hash of a written value, or 0 if it has none.
-        let values = marks[0].traits;
-        let has_same_value = |mark: &Mark, slot: usize| mark.traits[slot] == values[slot];
+        // Each slot of `fingerprints` has the hash of a written value, or 0 if it has none.
+        let values = marks[0].fingerprints;
+        let has_same_value = |mark: &Mark, slot: usize| mark.fingerprints[slot] == values[slot];
         let is_common = |slot: &usize| values[*slot] != 0 && marks.iter().all(|mark| has_same_value(mark, *slot));
         let common_slots = Vec::from_iter((0..values.len()).filter(is_common));
         if suspect.kind.fields == WHOLE || common_slots.is_empty() {

@@ -16,7 +16,7 @@ use super::thresholds::{
     STATEMENT_GAP,
 };
 use crate::activity::{Mark, MarkId, Millis, Span};
-use crate::kind::{Traits, WHOLE};
+use crate::kind::{Fingerprints, WHOLE};
 
 impl Precedents<'_> {
     /// Makes a burst of the marks of a segment, by taking the traffic out.
@@ -186,11 +186,16 @@ impl Sieve<'_> {
         let enough = most.min(1 + self.traffic_max());
 
         // Some documents had a part of the new values already, so their replacements change only some of the paths.
-        let values = self.counts(|mark| mark.traits);
+        let values = self.counts(|mark| mark.fingerprints);
         let common = values.iter().find(|(_, count)| 2 * **count > self.burst.span.count);
         let writes_subset = |mark: &Mark| {
-            let is_within = |all: &Traits| mark.traits.iter().zip(all).all(|(own, all)| [0, *all].contains(own));
-            mark.traits != Traits::default() && common.is_some_and(|(all, _)| is_within(all))
+            let is_within = |all: &Fingerprints| {
+                mark.fingerprints
+                    .iter()
+                    .zip(all)
+                    .all(|(own, all)| [0, *all].contains(own))
+            };
+            mark.fingerprints != Fingerprints::default() && common.is_some_and(|(all, _)| is_within(all))
         };
 
         let mark_ids = self.burst.mark_ids.clone();
@@ -216,8 +221,8 @@ impl Sieve<'_> {
         let mark_ids = self.burst.mark_ids.clone();
         // Try all written values together, and then the value of each field by itself.
         let mut is_identified = self.keep_by_majority(|mark| mark.value);
-        for field in 0..size_of::<Traits>() {
-            is_identified = is_identified || self.keep_by_majority(|mark| mark.traits[field].into());
+        for field in 0..size_of::<Fingerprints>() {
+            is_identified = is_identified || self.keep_by_majority(|mark| mark.fingerprints[field].into());
         }
 
         // The mistake may have computed its values, and got another one for a few documents.
