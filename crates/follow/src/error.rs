@@ -68,7 +68,9 @@ impl From<LoadError> for FollowError {
     fn from(error: LoadError) -> FollowError {
         match error.cause() {
             LoadError::Source(cause) => cause.clone().into(),
-            LoadError::Unreachable { .. } | LoadError::Keep(_) => FollowError::Interrupted(error.to_string()),
+            LoadError::Unreachable { .. } | LoadError::ProgressNotSaved(_) => {
+                FollowError::Interrupted(error.to_string())
+            }
             cause => FollowError::Rejected(cause.to_string()),
         }
     }

@@ -295,7 +295,7 @@ async fn a_load_that_was_interrupted_goes_on_at_its_cursor() {
         let result = load(&source, &chosen, &target, &settings(), cursor.clone(), &kept).await;
         cursor = kept.cursors.into_inner().unwrap().pop().unwrap();
         match result {
-            Err(LoadError::Keep(_)) => interruptions += 1,
+            Err(LoadError::ProgressNotSaved(_)) => interruptions += 1,
             other => assert_eq!(other.unwrap().collections.len(), 2),
         }
     }

@@ -323,7 +323,9 @@ async fn carry_out(
         LoadError::Unreachable { .. } if has_begun || reporter.has_saved_cursor() => {
             RestoreError::Transient(error.to_string())
         }
-        LoadError::Keep(_) | LoadError::Source(SourceError::Away(_)) => RestoreError::Transient(error.to_string()),
+        LoadError::ProgressNotSaved(_) | LoadError::Source(SourceError::Away(_)) => {
+            RestoreError::Transient(error.to_string())
+        }
         other => RestoreError::Final(other.to_string()),
     })
 }

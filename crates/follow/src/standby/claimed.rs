@@ -13,7 +13,7 @@ use headwater_model::owner::Role;
 use headwater_model::{Namespace, Ts};
 use headwater_point::definitions;
 use headwater_point::naming::{Item, Kind};
-use headwater_restore::load::create::{CreatePlan, making};
+use headwater_restore::load::create::{CreatePlan, plan_creation};
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::{code, error_code, majority};
@@ -61,7 +61,7 @@ impl Claimed {
 
     /// How an item is created and written on a server of this version.
     pub fn plan_of(&self, item: &Item) -> CreatePlan {
-        making(item, &item.to, self.features)
+        plan_creation(item, &item.to, self.features)
     }
 
     pub(super) async fn save(&self, update: &Update) -> Result<(), FollowError> {
@@ -89,7 +89,7 @@ impl Claimed {
             names.push(&buckets.coll);
         }
 
-        let listed = self.guarded.there(&name.db, &names).await?;
+        let listed = self.guarded.existing_items(&name.db, &names).await?;
         if let Some(uuid) = listed.iter().find_map(|entry| entry.uuid.clone()) {
             return Ok(Some(uuid));
         }
@@ -103,7 +103,7 @@ impl Claimed {
 
     /// Whether a name has what an interrupted load may have created without recording it: a view, or an empty collection.
     pub async fn is_blank(&self, owned: &Owned) -> Result<bool, FollowError> {
-        let listed = self.guarded.there(&owned.name.db, &[&owned.name.coll]).await?;
+        let listed = self.guarded.existing_items(&owned.name.db, &[&owned.name.coll]).await?;
         if listed.iter().any(|entry| entry.kind == "view") {
             return Ok(owned.shape.form.is_view());
         }

@@ -83,7 +83,7 @@ impl From<FollowError> for Failure {
 }
 
 fn is_transient(code: i32) -> bool {
-    code::PASSING.contains(&code) || CONTENDED.contains(&code) || INTERRUPTED.contains(&code)
+    code::TRANSIENT.contains(&code) || CONTENDED.contains(&code) || INTERRUPTED.contains(&code)
 }
 
 /// The error of a command, for users.
@@ -103,7 +103,8 @@ impl Failure {
         if CONTENDED.contains(&code) {
             return Some(Failure::Contended);
         }
-        let is_assertion = code >= code::ASSERTIONS_FROM && !code::OF_THE_PLACE.contains(&code) && !is_transient(code);
+        let is_assertion =
+            code >= code::ASSERTIONS_FROM && !code::OF_SERVER_STATE.contains(&code) && !is_transient(code);
         let is_of_content = is_assertion || OF_DOCUMENTS.contains(&code) || code::OF_DEFINITIONS.contains(&code);
         is_of_content.then(|| Failure::Content(format!("error {code}")))
     }
@@ -350,7 +351,7 @@ impl Guard for Fence {
                 what: format!("documents of {}", to.name),
                 detail,
             }),
-            Err(other) => Err(LoadError::Keep(other.to_string())),
+            Err(other) => Err(LoadError::ProgressNotSaved(other.to_string())),
         }
     }
 }
@@ -366,7 +367,7 @@ mod tests {
 
         let quota_of_atlas = 8000;
         let others = [code::UNAUTHORIZED, code::WRITES_BLOCKED, quota_of_atlas];
-        for code in [&code::PASSING[..], &code::OF_THE_PLACE, &INTERRUPTED, &others].concat() {
+        for code in [&code::TRANSIENT[..], &code::OF_SERVER_STATE, &INTERRUPTED, &others].concat() {
             assert!(!is_rejection(code), "{code}");
         }
     }

@@ -10,7 +10,7 @@ use headwater_point::naming::{Item, Kind};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, Preference, UndoView};
-use headwater_restore::load::create::making;
+use headwater_restore::load::create::plan_creation;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::majority;
 
@@ -162,8 +162,8 @@ impl Action {
             Action::View(view) => (Kind::View(view.clone()), None),
         };
 
-        // The result of `making` has `create`, the indexes and the expiry as separate commands.
-        let plan = making(&Item::new(name.clone(), kind, data), name, features);
+        // The result of `plan_creation` has `create`, the indexes and the expiry as separate commands.
+        let plan = plan_creation(&Item::new(name.clone(), kind, data), name, features);
         let command = match self {
             Action::Index(_) => doc! { "createIndexes": &name.coll, "indexes": plan.indexes },
             // The expiry is merged into `create`, since its own `collMod` needs more than the role `readWrite`.

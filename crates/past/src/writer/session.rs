@@ -263,7 +263,7 @@ fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
         return Err(match error.get_i32("code").unwrap_or_default() {
             WRITE_CONFLICT => TransactionError::Contended,
             code::WRITES_BLOCKED => TransactionError::Fatal(RequestError::new(RequestErrorKind::Conflict, reason)),
-            code if code::PASSING.contains(&code) || code::OF_THE_PLACE.contains(&code) => {
+            code if code::TRANSIENT.contains(&code) || code::OF_SERVER_STATE.contains(&code) => {
                 TransactionError::Transient(RequestError::new(RequestErrorKind::Unavailable, reason))
             }
             _ => {

@@ -1,6 +1,6 @@
 //! Builds the commands that create a collection as it was at the source. Pure.
 //!
-//! Begin with [`making`], which gives the [`CreatePlan`] of an item. If a target rejects its commands, `strip_optional` and
+//! Begin with [`plan_creation`], which gives the [`CreatePlan`] of an item. If a target rejects its commands, `strip_optional` and
 //! `without_collation_version` give weaker ones to try.
 
 use bson::{Bson, Document, Uuid, doc};
@@ -54,7 +54,7 @@ impl CreatePlan {
 }
 
 /// Decides how an item is created under the name `name`, at a target with these features.
-pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
+pub fn plan_creation(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
     let to = &item.to;
     let Some(data) = &item.data else {
         return match &item.kind {
@@ -361,8 +361,8 @@ pub(super) fn without_collation_version(command: &Document) -> Option<Document> 
 mod tests {
     use super::*;
 
-    fn making(item: &Item) -> CreatePlan {
-        super::making(item, &item.to, Features::of_release((6, 0)))
+    fn plan_creation(item: &Item) -> CreatePlan {
+        super::plan_creation(item, &item.to, Features::of_release((6, 0)))
     }
 
     fn item(kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
@@ -380,13 +380,16 @@ mod tests {
         };
         let mut expected = doc! { "create": "new" };
         expected.extend(options.clone());
-        assert_eq!(making(&item(Kind::Collection, options, vec![])).create, Some(expected));
+        assert_eq!(
+            plan_creation(&item(Kind::Collection, options, vec![])).create,
+            Some(expected)
+        );
     }
 
     #[test]
     fn marks_of_the_source_are_not_kept() {
         let options = doc! { "temp": false, "uuid": 1, "autoIndexId": false };
-        let made = making(&item(Kind::Collection, options, vec![]));
+        let made = plan_creation(&item(Kind::Collection, options, vec![]));
         assert_eq!(made.create, Some(doc! { "create": "new" }));
         assert_eq!(made.remarks.len(), 1);
     }
@@ -394,12 +397,12 @@ mod tests {
     #[test]
     fn an_old_id_index_stays_old_and_a_clustered_one_is_not_built_apart() {
         let old = doc! { "v": 1, "key": { "_id": 1 }, "name": "_id_", "ns": "shop.old" };
-        let made = making(&item(Kind::Collection, doc! {}, vec![old]));
+        let made = plan_creation(&item(Kind::Collection, doc! {}, vec![old]));
         let id_index = doc! { "v": 1, "key": { "_id": 1 }, "name": "_id_" };
         assert_eq!(made.create, Some(doc! { "create": "new", "idIndex": id_index }));
         let clustered = doc! { "v": 2, "key": { "_id": 1 }, "name": "cl", "unique": true, "clustered": true };
         let other = doc! { "v": 2, "key": { "a": 1 }, "name": "a_1", "ns": "shop.old", "expireAfterSeconds": 5 };
-        let made = making(&item(
+        let made = plan_creation(&item(
             Kind::Collection,
             doc! { "clusteredIndex": {} },
             vec![clustered, other],
@@ -413,7 +416,7 @@ mod tests {
     #[test]
     fn nothing_expires_before_it_was_counted() {
         let options = doc! { "clusteredIndex": true, "timeseries": { "timeField": "t" }, "expireAfterSeconds": 60_i64 };
-        let made = making(&item(Kind::TimeSeries, options, vec![]));
+        let made = plan_creation(&item(Kind::TimeSeries, options, vec![]));
         assert_eq!(
             made.create,
             Some(doc! { "create": "new", "timeseries": { "timeField": "t" } })
@@ -432,7 +435,7 @@ mod tests {
         let item = item(Kind::TimeSeries, options, vec![]);
         let created = |release| {
             let features = Features::of_release(release);
-            let command = with_uuid(&item, &super::making(&item, &item.to, features), features).unwrap();
+            let command = with_uuid(&item, &super::plan_creation(&item, &item.to, features), features).unwrap();
             let entry = command.get_array("applyOps").unwrap()[0].as_document().unwrap().clone();
             entry.get_document("o").unwrap().clone()
         };
@@ -457,7 +460,7 @@ mod tests {
             );
             let data = item.data.as_mut().unwrap();
             (data.bytes, data.documents) = (bytes, documents);
-            let made = making(&item);
+            let made = plan_creation(&item);
             (made.create.unwrap(), made.bounds)
         };
         let within = doc! { "create": "new", "capped": true, "size": 4096, "max": 10 };
@@ -488,7 +491,7 @@ mod tests {
         ];
         let simple = doc! { "locale": "simple" };
         let collations = |options: Document| -> Vec<Option<Document>> {
-            let made = making(&item(Kind::Collection, options, indexes.clone()));
+            let made = plan_creation(&item(Kind::Collection, options, indexes.clone()));
             made.indexes
                 .iter()
                 .map(|index| index.get_document("collation").cloned().ok())
@@ -507,7 +510,7 @@ mod tests {
         let index = |more: Document| {
             let mut index = doc! { "v": 2, "key": listed.clone(), "name": "t", "weights": { "a": 1, "b": 3 } };
             index.extend(more);
-            let made = making(&item(Kind::Collection, doc! {}, vec![index]));
+            let made = plan_creation(&item(Kind::Collection, doc! {}, vec![index]));
             made.indexes[0].get_document("key").unwrap().clone()
         };
         assert_eq!(index(doc! {}), listed);
@@ -518,7 +521,7 @@ mod tests {
     #[test]
     fn an_expiry_that_is_no_number_deletes_nothing() {
         let index = doc! { "v": 2, "key": { "a": 1 }, "name": "a_1", "expireAfterSeconds": f64::NAN };
-        let made = making(&item(Kind::Collection, doc! {}, vec![index]));
+        let made = plan_creation(&item(Kind::Collection, doc! {}, vec![index]));
         assert_eq!(made.indexes[0].get("expireAfterSeconds"), Some(&Bson::Int32(i32::MAX)));
     }
 

@@ -99,7 +99,7 @@ impl Load<'_> {
     /// What has this name at the target, or that of the buckets which the item would have under it.
     pub(super) async fn existing(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadError> {
         self.target
-            .there(&name.db, &[&name.coll, &item.data_of(name).coll])
+            .existing_items(&name.db, &[&name.coll, &item.data_of(name).coll])
             .await
     }
 
@@ -204,7 +204,12 @@ impl Load<'_> {
     /// Returns whether to send the `drop`. If not, the name is free, or the view could not be changed and the `create` will fail.
     async fn prepare_drop(&self, name: &Namespace) -> Result<bool, LoadError> {
         let buckets = format!("{BUCKETS}{}", name.coll);
-        if self.features.drops_views_alone() || !self.target.there(&name.db, &[&name.coll, &buckets]).await?.is_empty()
+        if self.features.drops_views_alone()
+            || !self
+                .target
+                .existing_items(&name.db, &[&name.coll, &buckets])
+                .await?
+                .is_empty()
         {
             return Ok(true);
         }

@@ -97,7 +97,7 @@ impl Load<'_> {
         };
 
         let after = after.map(hex::decode).transpose();
-        let after = after.map_err(|error| LoadError::Keep(format!("the cursor is damaged: {error}")))?;
+        let after = after.map_err(|error| LoadError::ProgressNotSaved(format!("the cursor is damaged: {error}")))?;
         let after = after.map(Bytes::from);
         let mut watermark = Watermark::new(after.clone(), documents, bytes, sum, uuid);
         let batcher = Batcher::new(self.digest(data, documents, sum));

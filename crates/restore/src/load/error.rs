@@ -105,7 +105,7 @@ pub enum LoadError {
     Source(#[from] SourceError),
     /// The cursor could not be saved.
     #[error("progress of the restore could not be saved: {0}")]
-    Keep(String),
+    ProgressNotSaved(String),
     /// A part failed, and the load has restored what it could without that part.
     #[error("{:.CAUSE_CHARACTERS$}. {states}", .first.to_string())]
     Partial {
@@ -135,7 +135,7 @@ impl LoadError {
     pub(super) fn is_general(&self) -> bool {
         matches!(
             self,
-            LoadError::Unreachable { .. } | LoadError::Keep(_) | LoadError::Source(SourceError::Away(_))
+            LoadError::Unreachable { .. } | LoadError::ProgressNotSaved(_) | LoadError::Source(SourceError::Away(_))
         )
     }
 }

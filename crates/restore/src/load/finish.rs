@@ -145,7 +145,11 @@ impl Load<'_> {
     }
 
     async fn verify_options(&self, item: &Item, plan: &CreatePlan, stored: &Document) -> Result<(), LoadError> {
-        let listed = self.target.there(&plan.name.db, &[&plan.name.coll]).await?.pop();
+        let listed = self
+            .target
+            .existing_items(&plan.name.db, &[&plan.name.coll])
+            .await?
+            .pop();
         let found = listed.and_then(|listed| listed.options).unwrap_or_default();
 
         let [wanted, found] = [self.features.options(stored, &item.to).0, found].map(|options| match item.kind {

@@ -5,7 +5,7 @@ use headwater_dbpath::Definition;
 use headwater_point::naming::Chosen;
 use headwater_point::routing::Shards;
 
-use super::create::making;
+use super::create::plan_creation;
 use super::features::Features;
 use super::target::majority;
 use super::{LoadError, Target};
@@ -25,7 +25,7 @@ pub async fn build_indexes(
     // On the wrong server, `createIndexes` would create the collections.
     for item in &chosen.items {
         let name = item.to_data();
-        let found = target.there(&name.db, &[&name.coll]).await?;
+        let found = target.existing_items(&name.db, &[&name.coll]).await?;
         if found.first().and_then(|existing| existing.uuid.clone()) != item.uuid().map(|uuid| uuid.to_string()) {
             return Err(target.unfit(format!(
                 "it lacks the restored {}; specify the server that runs on the directory",
@@ -43,7 +43,7 @@ pub async fn build_indexes(
     let mut left_out = Vec::new();
     for item in &chosen.items {
         let to = &item.to;
-        let plan = making(item, &item.to, features);
+        let plan = plan_creation(item, &item.to, features);
         left_out.extend(plan.left_out.iter().map(|(what, reason)| format!("{what}: {reason}")));
         on_start(&to.to_string());
 
@@ -67,8 +67,10 @@ pub async fn build_indexes(
 
 /// Tells the new server from the source by the UUID of `admin.system.version`, which a written directory derives from the name of
 /// its replica set. The restored collections have the same UUIDs on both.
-async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &str) -> Result<bool, LoadError> {
-    let set = if is_mongos {
+///
+/// This is only a precaution: a server passes if it does not tell its config servers, or does not list that collection.
+async fn runs_on_written_directory(target: &Target, is_mongos: bool, directory_set: &str) -> Result<bool, LoadError> {
+    let reported_set = if is_mongos {
         // A mongos shows the database `admin` of its config servers.
         let reply = target
             .ask("admin", &doc! { "getShardMap": 1 })
@@ -83,11 +85,12 @@ async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &s
         hello.get_str("setName").unwrap_or_default().to_owned()
     };
 
-    let sets = ["", own_set, &set];
+    // A directory for a standalone server has no set. One for a member may also run as a standalone, which reports none.
+    let sets = ["", directory_set, &reported_set];
     let generated_uuids = sets.map(|set| {
         let definition = Definition::generated("admin", "system.version", set.as_bytes());
         Some(definition.uuid.to_string())
     });
-    let existing = target.there("admin", &["system.version"]).await?;
+    let existing = target.existing_items("admin", &["system.version"]).await?;
     Ok(existing.iter().all(|found| generated_uuids.contains(&found.uuid)))
 }

@@ -103,7 +103,10 @@ impl<'a> ProgressStore<'a> {
     pub async fn persist(&self) -> Result<(), LoadError> {
         let mut last_saved = self.last_saved.lock().await;
         let cursor = self.state.lock().cursor.clone();
-        self.observer.persist(&cursor).await.map_err(LoadError::Keep)?;
+        self.observer
+            .persist(&cursor)
+            .await
+            .map_err(LoadError::ProgressNotSaved)?;
         *last_saved = Instant::now();
         Ok(())
     }

@@ -90,7 +90,7 @@ impl Load<'_> {
         self.drop(item, &item.to).await?;
         match item.kind {
             Kind::TimeSeries => {
-                self.create(&item.to, &create::making(item, &item.to, self.features))
+                self.create(&item.to, &create::plan_creation(item, &item.to, self.features))
                     .await
             }
             _ => Ok(()),
@@ -162,7 +162,7 @@ impl Load<'_> {
             while !rows.next_batch().await?.is_empty() {}
         }
 
-        let mut trial = create::making(item, &temporary_name(&item.to), self.features);
+        let mut trial = create::plan_creation(item, &temporary_name(&item.to), self.features);
         if item.is_view_on_buckets()
             && let Some(create) = &mut trial.create
         {

@@ -11,7 +11,7 @@ use headwater_model::owner::Role;
 use headwater_model::{Namespace, readable};
 use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
 
-use super::create::{CreatePlan, making};
+use super::create::{CreatePlan, plan_creation};
 use super::prepare::Survey;
 use super::{Cursor, Settings, Stage, advice, is_user_collection};
 use crate::load::error::list_some;
@@ -87,7 +87,7 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         } else {
             item.to.clone()
         };
-        items.push((item, making(item, &name, survey.features)));
+        items.push((item, plan_creation(item, &name, survey.features)));
 
         let is_untouched = cursor.stage(&item.to).is_none_or(|stage| *stage == Stage::Claimed);
         if is_replacement && !is_aside && is_untouched && survey.has(item) {
@@ -177,7 +177,7 @@ fn rename_obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<
     } else if is_guarded && !survey.rights.may_rename_guarded() {
         return Some(advice::guarded_rename(survey.about.provider));
     } else {
-        let plan = making(item, &temporary_name(to), features);
+        let plan = plan_creation(item, &temporary_name(to), features);
         let lacking = Vec::from_iter(survey.rights.lacks_to_replace(item, &plan));
         if lacking.is_empty() {
             return None;

@@ -85,9 +85,9 @@ pub mod code {
     pub const OF_DEFINITIONS: [i32; 17] = [2, 9, 14, 40, 52, 56, 67, 72, 73, 85, 86, 115, 166, 167, 168, 197, 224];
     pub const ASSERTIONS_FROM: i32 = 10_000;
     /// Assertions about the server's own state: shut down, interrupted, a database whose name differs by case only, a full disk.
-    pub const OF_THE_PLACE: [i32; 6] = [11600, 11601, 11602, OTHER_CASE, STALE_CONFIG, OUT_OF_DISK];
+    pub const OF_SERVER_STATE: [i32; 6] = [11600, 11601, 11602, OTHER_CASE, STALE_CONFIG, OUT_OF_DISK];
     /// Temporary errors: the node changed its role, cannot be reached for a while, or is overloaded (462).
-    pub const PASSING: [i32; 17] = [
+    pub const TRANSIENT: [i32; 17] = [
         6, 7, 64, 89, 91, 112, 134, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436, 50, 462,
     ];
 }
@@ -335,7 +335,7 @@ impl Target {
     }
 
     /// The collections and views with these names.
-    pub async fn there(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadError> {
+    pub async fn existing_items(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadError> {
         let names: Vec<_> = names.iter().copied().map(Bson::from).collect();
         let command = doc! { "listCollections": 1, "filter": { "name": { "$in": names } } };
         let listed = self
@@ -466,7 +466,7 @@ impl Target {
     /// As [`Target::error`], for a command that defines something.
     pub(super) fn definition_error(&self, what: &str, error: &Error) -> LoadError {
         let is_about_definition = match error_code(error) {
-            Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_THE_PLACE.contains(&code),
+            Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_SERVER_STATE.contains(&code),
             Some(code) => code::OF_DEFINITIONS.contains(&code),
             None => is_unreadable(error),
         };
@@ -491,7 +491,7 @@ impl Target {
                 detail,
             },
             Some(code::NAMESPACE_EXISTS) => LoadError::Taken { what: what.to_owned() },
-            Some(code) if !code::PASSING.contains(&code) => LoadError::Refused {
+            Some(code) if !code::TRANSIENT.contains(&code) => LoadError::Refused {
                 what: what.to_owned(),
                 detail: advice::refused(code, &detail),
             },
@@ -604,7 +604,7 @@ pub fn error_code(error: &Error) -> Option<i32> {
 
 fn is_transient(error: &Error) -> bool {
     match &*error.kind {
-        ErrorKind::Command(error) => code::PASSING.contains(&error.code),
+        ErrorKind::Command(error) => code::TRANSIENT.contains(&error.code),
         ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. } | ErrorKind::ServerSelection { .. } => true,
         _ => false,
     }
@@ -656,8 +656,12 @@ fn transient_write_error(reply: &Document) -> Option<String> {
         return Some(text(error));
     }
     let errors = reply.get_array("writeErrors").ok()?;
-    let passing = |error: &&Document| error.get_i32("code").is_ok_and(|c| code::PASSING.contains(&c));
-    errors.iter().filter_map(Bson::as_document).find(passing).map(text)
+    let has_transient_code = |error: &&Document| error.get_i32("code").is_ok_and(|c| code::TRANSIENT.contains(&c));
+    errors
+        .iter()
+        .filter_map(Bson::as_document)
+        .find(has_transient_code)
+        .map(text)
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ impl<'a> ClusterLoad<'a> {
     }
 
     pub async fn persist(&self) -> Result<(), LoadError> {
-        self.save_cursor().await.map_err(LoadError::Keep)
+        self.save_cursor().await.map_err(LoadError::ProgressNotSaved)
     }
 
     async fn save_cursor(&self) -> Result<(), String> {
