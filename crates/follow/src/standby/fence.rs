@@ -110,6 +110,7 @@ impl Failure {
     }
 
     pub fn of_error(target: &Target, what: &str, error: &Error) -> Failure {
+        // The server quotes a duplicate key in its message, and may cut that within a character. The reply is then unreadable.
         if is_unreadable(error) || matches!(*error.kind, ErrorKind::InvalidArgument { .. }) {
             return Failure::Content("a duplicate key, or a command that is too large".to_owned());
         }
@@ -249,7 +250,8 @@ impl Fence {
     }
 
     /// Checks the claim before a command that takes no transaction. It repeats a slow check, since this process may have been frozen
-    /// while the reply waited, and have lost the target meanwhile.
+    /// while the reply waited, and have lost the target meanwhile. If every check is slow, the target is the cause, and the last
+    /// check stands.
     pub async fn confirm(&self) -> Result<(), FollowError> {
         for _ in 0..CHECK_ATTEMPTS {
             let began = Instant::now();
@@ -317,7 +319,7 @@ impl Fence {
 
     /// Inserts documents for the loader. If the target rejects them and they `may_exist` already, it deletes them and
     /// inserts again.
-    async fn insert_once(
+    async fn insert_or_replace(
         &self,
         to: &DataCollection,
         documents: &[Bytes],
@@ -345,7 +347,7 @@ impl Guard for Fence {
     }
 
     async fn insert(&self, to: &DataCollection, documents: &[Bytes], may_exist: bool) -> Result<(), LoadError> {
-        match self.insert_once(to, documents, may_exist).await {
+        match self.insert_or_replace(to, documents, may_exist).await {
             Ok(Verdict::Accepted) => Ok(()),
             Ok(Verdict::Rejected(detail)) | Err(FollowError::Rejected(detail)) => Err(LoadError::Refused {
                 what: format!("documents of {}", to.name),
