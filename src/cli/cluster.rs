@@ -119,7 +119,7 @@ impl Cluster {
                 }
 
                 confirm::on_terminal(&about, &node.to_string(), *yes)?;
-                client.remove(&format!("/api/v1/cluster/nodes/{node}")).await?
+                client.delete_and_read(&format!("/api/v1/cluster/nodes/{node}")).await?
             }
             Cluster::AcceptClock { yes } => accept_clock(client, *yes).await?,
             // `cli::run` runs this command itself, since it needs no service.

@@ -102,7 +102,7 @@ impl Hold {
                     restore_point::short_position(hold.at)
                 );
                 confirm::on_terminal(&about, name.as_str(), yes)?;
-                client.remove(&format!("{}/{number}", route(&name))).await?
+                client.delete_and_read(&format!("{}/{number}", route(&name))).await?
             }
             Hold::Expect {
                 name, patterns, yes, ..

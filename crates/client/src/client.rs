@@ -1,5 +1,5 @@
-//! Calls the service over HTTP. Several addresses are tried in turn; a request goes to the next one only if it was certainly
-//! not carried out.
+//! Calls the service over HTTP. Several addresses are tried in turn; a request goes to the next one only if it is a GET, or
+//! was certainly not carried out.
 
 use std::time::Duration;
 
@@ -164,7 +164,7 @@ impl Client {
     }
 
     /// Sends a DELETE request, and reads the answer: what is left.
-    pub async fn remove<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+    pub async fn delete_and_read<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
         read(self.send(Method::DELETE, path).await?).await
     }
 
@@ -210,12 +210,7 @@ impl Client {
             let has_next = number + 1 < services.len();
             // The releases are checked at each address, since nothing proves that all belong to one cluster.
             if !needs.is_empty() && !self.is_of_own_process {
-                let deadline = if has_next {
-                    NEXT_ADDRESS_DEADLINE
-                } else {
-                    SILENCE_DEADLINE
-                };
-                match self.cluster_at(service, deadline).await {
+                match self.cluster_at(service, answer_deadline(has_next)).await {
                     Ok(cluster) => reject_if_too_old(needs, &cluster)?,
                     Err(error) if matches!(error.exit, Exit::Unreachable | Exit::Retry) => {
                         last_error = error;
@@ -236,24 +231,20 @@ impl Client {
 
             // A GET changes nothing, so the next address may get it even if this one has received it.
             let may_try_next = has_next && method == Method::GET;
-            let deadline = if may_try_next {
-                NEXT_ADDRESS_DEADLINE
-            } else {
-                SILENCE_DEADLINE
-            };
-            let sent = match tokio::time::timeout(deadline, request.send()).await {
+            let sent = match tokio::time::timeout(answer_deadline(may_try_next), request.send()).await {
                 Ok(sent) => sent,
                 Err(_) if may_try_next => continue,
                 Err(_) => return Err(silence_error()),
             };
 
             last_error = match sent {
-                // A daemon has said why it cannot serve. That explains more than another daemon that is down.
-                Err(error) if error.is_connect() && last_error.exit == Exit::Retry => continue,
-                Err(error) if may_try_next => broken_connection_error(&error),
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => error_of(response).await,
                 Ok(response) => return Err(error_of(response).await),
+
+                // A daemon has said why it cannot serve. That explains more than another daemon that is down.
+                Err(error) if error.is_connect() && last_error.exit == Exit::Retry => continue,
+                Err(error) if may_try_next => broken_connection_error(&error),
                 Err(error) if error.is_connect() => connect_error(service, &error),
                 Err(error) => return Err(broken_connection_error(&error)),
             };
@@ -272,6 +263,15 @@ impl Client {
             Err(error) if error.is_connect() => Err(connect_error(service, &error)),
             Err(error) => Err(broken_connection_error(&error)),
         }
+    }
+}
+
+/// How long a request waits for its answer to begin.
+fn answer_deadline(may_try_next: bool) -> Duration {
+    if may_try_next {
+        NEXT_ADDRESS_DEADLINE
+    } else {
+        SILENCE_DEADLINE
     }
 }
 
