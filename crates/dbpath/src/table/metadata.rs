@@ -1,4 +1,9 @@
 //! The entries of a table in `WiredTiger.backup`: a line with the key, and one with the value. Pure.
+//!
+//! The values are those that mongod writes for its own tables. In the formats of keys and values, `u` is a string of bytes, `q` a
+//! signed 64-bit number, and `Q` and `I` are unsigned ones of 64 and 32 bits. `formatVersion` tells mongod how it has to decode a
+//! table. `newest_stop_ts=-1` and `newest_stop_txn=-11` are WiredTiger's greatest timestamp and transaction id, printed as signed
+//! numbers: no record has been deleted.
 
 use super::{Compressor, Finished, Leaves};
 
@@ -14,8 +19,19 @@ pub enum Layout {
     Index {
         is_unique: bool,
     },
+    /// `sizeStorer`, in which mongod counts the documents and bytes of each collection.
     Sizes,
+    /// `WiredTigerHS`, the history store for older versions of records.
     History,
+}
+
+/// The settings for the pages of a table, by WiredTiger's names.
+struct PageSettings {
+    internal_page_max: &'static str,
+    leaf_page_max: &'static str,
+    leaf_value_max: &'static str,
+    memory_page_max: &'static str,
+    prefix_compression: bool,
 }
 
 impl Layout {
@@ -24,6 +40,39 @@ impl Layout {
             Layout::Records(compressor) | Layout::Clustered(compressor) => compressor,
             Layout::Oplog | Layout::History => Compressor::Snappy,
             Layout::Index { .. } | Layout::Sizes => Compressor::None,
+        }
+    }
+
+    fn page_settings(self) -> PageSettings {
+        match self {
+            Layout::Records(_) | Layout::Clustered(_) | Layout::Oplog => PageSettings {
+                internal_page_max: "4KB",
+                leaf_page_max: "32KB",
+                leaf_value_max: "64MB",
+                memory_page_max: "10m",
+                prefix_compression: false,
+            },
+            Layout::Index { .. } => PageSettings {
+                internal_page_max: "16k",
+                leaf_page_max: "16k",
+                leaf_value_max: "0",
+                memory_page_max: "5MB",
+                prefix_compression: true,
+            },
+            Layout::Sizes => PageSettings {
+                internal_page_max: "4KB",
+                leaf_page_max: "32KB",
+                leaf_value_max: "0",
+                memory_page_max: "5MB",
+                prefix_compression: false,
+            },
+            Layout::History => PageSettings {
+                internal_page_max: "16KB",
+                leaf_page_max: "32KB",
+                leaf_value_max: "64MB",
+                memory_page_max: "5MB",
+                prefix_compression: false,
+            },
         }
     }
 
@@ -47,12 +96,13 @@ pub fn metadata(table: &Finished, id: u64, is_logged: bool, seconds: u32) -> Str
         Layout::Sizes => ("", "u", "u"),
         Layout::History => ("", "IuQQ", "QQQu"),
     };
-    let (internal, leaf, leaf_value, memory, has_prefixes) = match layout {
-        Layout::Index { .. } => ("16k", "16k", "0", "5MB", true),
-        Layout::Sizes => ("4KB", "32KB", "0", "5MB", false),
-        Layout::History => ("16KB", "32KB", "64MB", "5MB", false),
-        _ => ("4KB", "32KB", "64MB", "10m", false),
-    };
+    let PageSettings {
+        internal_page_max,
+        leaf_page_max,
+        leaf_value_max,
+        memory_page_max,
+        prefix_compression,
+    } = layout.page_settings();
     let compressor = match layout.compressor() {
         Compressor::Snappy => "snappy",
         Compressor::Zstd => "zstd",
@@ -77,10 +127,11 @@ pub fn metadata(table: &Finished, id: u64, is_logged: bool, seconds: u32) -> Str
     let file = format!(
         "file:{ident}.wt\n{shared},access_pattern_hint=none,allocation_size=4KB,block_allocation=best,\
          block_compressor={compressor},cache_resident=false,checksum=on,dictionary=0,encryption=(keyid=,name=),\
-         format=btree,id={id},internal_key_truncate=true,internal_page_max={internal},key_format={key},leaf_key_max=0,\
-         leaf_page_max={leaf},leaf_value_max={leaf_value},log=(enabled={is_logged}),memory_page_max={memory},\
-         prefix_compression={has_prefixes},prefix_compression_min=4,split_pct=90,value_format={value},\
-         version=(major=1,minor=1),checkpoint={checkpoint},checkpoint_backup_info=,checkpoint_lsn=(1,0)\n"
+         format=btree,id={id},internal_key_truncate=true,internal_page_max={internal_page_max},key_format={key},\
+         leaf_key_max=0,leaf_page_max={leaf_page_max},leaf_value_max={leaf_value_max},log=(enabled={is_logged}),\
+         memory_page_max={memory_page_max},prefix_compression={prefix_compression},prefix_compression_min=4,\
+         split_pct=90,value_format={value},version=(major=1,minor=1),checkpoint={checkpoint},\
+         checkpoint_backup_info=,checkpoint_lsn=(1,0)\n"
     );
 
     match layout {
