@@ -88,7 +88,7 @@ pub fn lost(timeline: &Timeline, deleted: &[&SnapshotId]) -> Vec<Lost> {
     lost
 }
 
-/// A loss begins at the start of the range or at a deleted repair, and lasts until the next snapshot that stays.
+/// A loss begins at the start of the range or at a deleted repair, and lasts until the next usable snapshot that stays.
 fn lost_in_range(timeline: &Timeline, range: &TimelineRange, deleted: &[&SnapshotId]) -> Vec<Lost> {
     let snapshots = timeline.snapshots.iter().filter(|view| is_in_range(view, range));
     let (gone, staying): (Vec<_>, Vec<_>) = snapshots.partition(|view| deleted.contains(&&view.id));
@@ -99,7 +99,12 @@ fn lost_in_range(timeline: &Timeline, range: &TimelineRange, deleted: &[&Snapsho
 
     let mut lost = Vec::new();
     for from in std::iter::once(range.range.from).chain(repairs) {
-        let next_snapshot = staying.iter().filter_map(|view| view.at).filter(|at| *at >= from).min();
+        // In an intact range, the points after a damaged snapshot are replayed from an earlier one. If it is at `from`, the range
+        // shows that its damage is in another member of its cluster.
+        let bases = staying
+            .iter()
+            .filter(|view| view.is_sound() || range.damaged || view.at == Some(from));
+        let next_snapshot = bases.filter_map(|view| view.at).filter(|at| *at >= from).min();
         if next_snapshot != Some(from) {
             lost.push(Lost {
                 replica_set: range.replica_set.clone(),
@@ -219,6 +224,29 @@ mod tests {
         assert!(lost(&["old"]).contains("shop/rs0 at 1970-01-01T00:00:05Z,1 (5,1)"));
         assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z,1 (30,1)"));
         assert!(lost(&["a", "b", "r", "c"]).contains("to 1970-01-01T00:00:50Z,1 (50,1)"));
+    }
+
+    #[test]
+    fn a_damaged_snapshot_does_not_take_the_place_of_a_sound_one() {
+        let sound = || serde_json::json!({});
+        let damaged = serde_json::json!({ "damaged": "pack 7" });
+        let mut timeline: Timeline = serde_json::from_value(serde_json::json!({
+            "ranges": [{ "replica_set": "shop/rs0", "incarnation": 1, "range": { "from": { "t": 10, "i": 1 }, "to": { "t": 50, "i": 1 } } }],
+            "snapshots": [snapshot("a", 10, sound()), snapshot("b", 20, damaged), snapshot("c", 30, sound())],
+        }))
+        .unwrap();
+        let lost_seconds = |timeline: &Timeline, id: &str| {
+            let lost = lost(timeline, &[&SnapshotId::new(id).unwrap()]);
+            Vec::from_iter(lost.iter().map(|lost| (lost.from.t, lost.before.unwrap().t)))
+        };
+        assert_eq!(lost_seconds(&timeline, "a"), [(10, 30)]);
+        assert!(lost_seconds(&timeline, "b").is_empty());
+
+        timeline.snapshots[0].damaged = Some("pack 7".to_owned());
+        assert!(lost_seconds(&timeline, "c").is_empty());
+
+        timeline.ranges[0].damaged = true;
+        assert_eq!(lost_seconds(&timeline, "a"), [(10, 20)]);
     }
 
     #[test]
