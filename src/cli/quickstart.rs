@@ -2,6 +2,7 @@
 
 mod setup;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::Settings;
 use headwater_host::errln;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
 use headwater_protocol::redact;
 use tokio::sync::watch;
@@ -341,9 +342,15 @@ fn next_commands(name: &DeploymentName) -> String {
 /// What was already printed.
 #[derive(Default)]
 struct ShownProgress {
+    sets: BTreeMap<ReplicaSetId, ShownSet>,
+    alerts: Vec<String>,
+}
+
+/// What was last printed about one replica set.
+#[derive(Default)]
+struct ShownSet {
     phase: Option<Phase>,
     problem: Option<String>,
-    alerts: Vec<String>,
 }
 
 impl ShownProgress {
@@ -360,8 +367,10 @@ impl ShownProgress {
 
     /// Lines for what has changed: a new phase, a problem that appeared or is over.
     fn new_lines(&mut self, set: &ReplicaSetStatus) -> Vec<String> {
+        let shown = self.sets.entry(set.name.clone()).or_default();
+
         let mut lines = Vec::new();
-        if self.phase != Some(set.phase) {
+        if shown.phase != Some(set.phase) {
             let scanned = set
                 .scan
                 .filter(|scan| set.phase > Phase::Transferring && scan.bytes > 0);
@@ -369,15 +378,15 @@ impl ShownProgress {
                 format!(" ({} documents, {} copied)", scan.documents, bytes(scan.bytes))
             });
             lines.push(format!("  {}  {}{counts}", set.name, set.phase.text()));
-            self.phase = Some(set.phase);
+            shown.phase = Some(set.phase);
         }
 
-        if self.problem != set.problem {
+        if shown.problem != set.problem {
             lines.push(match &set.problem {
                 Some(problem) => format!("  {}  problem: {problem}", set.name),
                 None => format!("  {}  the problem is resolved", set.name),
             });
-            self.problem.clone_from(&set.problem);
+            shown.problem.clone_from(&set.problem);
         }
         lines
     }
@@ -409,6 +418,26 @@ mod tests {
             display.new_lines(&set),
             ["  shop/rs0  transferring", "  shop/rs0  the problem is resolved"]
         );
+    }
+
+    #[test]
+    fn each_shard_has_its_own_progress() {
+        let healthy = ReplicaSetStatus {
+            phase: Phase::Transferring,
+            ..samples::set()
+        };
+        let unreachable = ReplicaSetStatus {
+            name: "shop/rs1".parse().unwrap(),
+            phase: Phase::Starting,
+            problem: Some("the source cannot be reached".into()),
+            ..samples::set()
+        };
+
+        let mut display = ShownProgress::default();
+        assert_eq!(display.new_lines(&unreachable).len(), 2);
+        assert_eq!(display.new_lines(&healthy), ["  shop/rs0  transferring"]);
+        assert!(display.new_lines(&unreachable).is_empty());
+        assert!(display.new_lines(&healthy).is_empty());
     }
 
     #[test]
