@@ -110,22 +110,39 @@ pub fn may_harm_source(request: &RestoreRequest) -> bool {
     request.rules.is_some() && request.drop && !request.replace_in_source
 }
 
-/// Rejects a request that [`may_harm_source`] if its target is a source. `doubt` names a deployment whose source it may be.
+/// The deployment whose source is the target of a request that [`may_harm_source`]. `doubt` names a deployment whose source the
+/// target may be.
+pub fn endangered_source<'a>(
+    request: &RestoreRequest,
+    plan: &'a RestorePlanView,
+    doubt: Option<&'a DeploymentName>,
+) -> Option<&'a DeploymentName> {
+    if may_harm_source(request) {
+        known_source(plan).or(doubt)
+    } else {
+        None
+    }
+}
+
+fn known_source(plan: &RestorePlanView) -> Option<&DeploymentName> {
+    plan.server.as_ref()?.source_of.as_ref()
+}
+
+/// Rejects a request that would replace collections in its [`endangered_source`].
 pub fn protect_source(
     request: &RestoreRequest,
     plan: &RestorePlanView,
     doubt: Option<&DeploymentName>,
 ) -> Result<(), RequestError> {
-    let known = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
-    let replaces = may_harm_source(request) && (plan.unreachable.is_some() || !plan.dropped.is_empty());
-    if !replaces {
-        return Ok(());
-    }
-    let Some(name) = known.or(doubt) else {
+    let Some(name) = endangered_source(request, plan, doubt) else {
         return Ok(());
     };
+    let may_replace = plan.unreachable.is_some() || !plan.dropped.is_empty();
+    if !may_replace {
+        return Ok(());
+    }
 
-    let verb = if known.is_some() { "is" } else { "may be" };
+    let verb = if known_source(plan).is_some() { "is" } else { "may be" };
     let message = format!(
         "the target {verb} the source of {name}, and --drop would replace whole collections there with what the filter or the rules \
          keep. `headwater undo {name} --filter FILTER --since TIME --to-uri URI` rolls some documents back and spares the \

@@ -73,13 +73,13 @@ impl Orders {
             let (planned, behind) = self.await_plan(&request).await?;
             planned.require_contents()?;
 
-            let mut view = self.check_target(&planned, &request).await?;
+            let (mut view, fixed) = self.check_target(&planned, &request).await?;
             view.behind = behind;
 
             // Long rules would fill the memory, so a plan with them is not kept, and is made again when the restore starts.
             let is_small = request.rules.as_ref().is_none_or(|rules| rules.fit_into_record());
-            if is_small && planned.fixed.is_undamaged(&self.ctx.control.state()) {
-                self.plans.shown.keep(&self.name, request, planned.fixed.clone());
+            if is_small && fixed.is_undamaged(&self.ctx.control.state()) {
+                self.plans.shown.keep(&self.name, request, fixed);
             }
             Ok(view)
         })
@@ -167,11 +167,13 @@ impl Orders {
 
         let (planned, behind) = self.await_plan(request).await?;
         planned.require_contents()?;
-        if rules::may_harm_source(request) {
-            self.check_target(&planned, request).await?;
-        }
 
-        let mut plan = planned.fixed.clone();
+        let mut plan = if rules::may_harm_source(request) {
+            let (_, checked) = self.check_target(&planned, request).await?;
+            checked
+        } else {
+            planned.fixed.clone()
+        };
         plan.set_behind(behind);
         Ok(plan)
     }
@@ -207,8 +209,12 @@ impl Orders {
         .boxed()
     }
 
-    /// Returns the plan with the findings about its target. Rejects one that would harm a source.
-    async fn check_target(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
+    /// Returns the plan to show and the plan to record, with the findings about the target. Rejects one that would harm a source.
+    async fn check_target(
+        &self,
+        planned: &Planned,
+        request: &RestoreRequest,
+    ) -> Result<(RestorePlanView, FixedPlan), RequestError> {
         let mut view = planned.view.clone();
         let level = self.ctx.control.state().level;
 
@@ -221,7 +227,10 @@ impl Orders {
             None => Some(self.name.clone()),
         };
         rules::protect_source(request, &view, possible_source_of.as_ref())?;
-        Ok(view)
+
+        let mut fixed = planned.fixed.clone();
+        fixed.stored.spares_source = rules::endangered_source(request, &view, possible_source_of.as_ref()).is_some();
+        Ok((view, fixed))
     }
 }
 

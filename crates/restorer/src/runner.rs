@@ -299,7 +299,11 @@ async fn carry_out(
             let target = connect(uri, has_begun, &reporter)
                 .await?
                 .withholding_messages(opened.ruled.is_some());
-            let settings = settings(&opened.version);
+            let mut settings = settings(&opened.version);
+            if stored.spares_source {
+                settings.drop = false;
+            }
+
             let loading = async {
                 let mut loaded = load(&*opened.source, &opened.chosen, &target, &settings, cursor, &*reporter).await?;
                 loaded.remarks.splice(..0, opened.conclude_rules().await?);

@@ -28,6 +28,10 @@ pub struct StoredRequest {
     /// The object with its rules, if they are long. The request then has only their secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_object: Option<String>,
+    /// Whether it ignores `drop`, because it filters or masks, and its target may be a source. The plan found nothing to replace
+    /// there, but the application can create a collection before the restore ends or is resumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spares_source: bool,
 }
 
 impl StoredRequest {
@@ -41,6 +45,7 @@ impl StoredRequest {
             whole,
             merges_by_key: false,
             rules_object: None,
+            spares_source: false,
         }
     }
 

@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::dbpath::shop::commands;
 use crate::setup::case::{Case, count, json, mongorestore, run, says, server};
+use crate::setup::fail_point::FailPoint;
 
 /// Every masked value has it.
 const MARK: &str = "M4RK";
@@ -263,6 +264,39 @@ async fn no_masked_value_reaches_any_target_log_or_answer() -> Result<()> {
         .await?;
     says(&ended, 0, &["replaces whole collections", "filtered"])?;
     assert_eq!(count(case.source.client(), "shop", "orders").await?, 300);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_with_a_filter_spares_a_new_collection_of_the_source() -> Result<()> {
+    let case = Case::new().await?;
+    let source = case.source.client();
+    fill(source).await?;
+    case.protect().await?;
+
+    let into_source = [
+        "--filter={tenant: 7}",
+        "--ns-include=shop.orders",
+        "--ns-rename=shop.orders=shop.archive",
+        "--drop",
+        "--to-uri",
+        &case.source.uri(),
+    ];
+    let at = case.stored().await?;
+    let unauthorized = FailPoint::set(source, doc! { "failCommands": ["create"], "errorCode": 13 }).await?;
+    says(&case.restore_at(&at, &into_source).await?, 1, &["restores resume 1"])?;
+    unauthorized.clear().await?;
+
+    let resume = ["restores", "resume", "1"];
+    case.run("shop", doc! { "insert": "archive", "documents": [{ "tenant": 8 }] })
+        .await?;
+    let resumed = case.headwater.run(resume).await?;
+    assert_eq!(count(source, "shop", "archive").await?, 1);
+    says(&resumed, 1, &["shop.archive", "another client has created it"])?;
+
+    case.run("shop", doc! { "drop": "archive" }).await?;
+    says(&case.headwater.run(resume).await?, 0, &[])?;
+    assert_eq!(count(source, "shop", "archive").await?, 300);
     Ok(())
 }
 
