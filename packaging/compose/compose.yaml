@@ -2,7 +2,7 @@
 name: headwater
 
 x-headwater: &headwater
-  image: headwater:0.5.0
+  image: headwater:0.6.0
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]

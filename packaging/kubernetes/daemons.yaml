@@ -45,7 +45,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
       containers:
         - name: daemon
-          image: headwater:0.5.0
+          image: headwater:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -407,7 +407,7 @@ fn nothing_names_a_place_of_one_machine() -> Result<()> {
 
 #[test]
 fn only_the_table_of_features_names_levels() -> Result<()> {
-    let levels = ["SECOND", "THIRD", "FOURTH", "FIFTH"].map(|level| format!("Level::{level}"));
+    let levels = ["SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH"].map(|level| format!("Level::{level}"));
     let is_exempt = |path: &str| path.contains("test") || path.ends_with("model/src/feature.rs");
 
     let mut wrong = Vec::new();

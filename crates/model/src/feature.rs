@@ -24,8 +24,10 @@ impl Level {
     pub const FOURTH: Level = Level(4);
     /// The level of release 0.5.0.
     pub const FIFTH: Level = Level(5);
+    /// The level of release 0.6.0.
+    pub const SIXTH: Level = Level(6);
     /// The level of this program. A feature names its own level instead, since this one rises with every release.
-    pub const OWN: Level = Level::FIFTH;
+    pub const OWN: Level = Level::SIXTH;
 
     /// Whether daemons of this level have a feature.
     pub fn has(self, feature: Feature) -> bool {

@@ -34,7 +34,7 @@ services:
       - 'db.hello().setName || rs.initiate({_id: "rs0", members: [{_id: 0, host: "mongo:27017"}]})'
 
   headwater:
-    image: headwater:0.5.0
+    image: headwater:0.6.0
     restart: unless-stopped
     depends_on: [mongo]
     command: [quickstart, --config=/etc/headwater/headwater.yaml]
