@@ -1,10 +1,9 @@
 //! Finds out whether backups would be lost together with this machine, and whether a source runs on it.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use headwater_config::Settings;
-use headwater_model::{StoreUri, redact};
+use headwater_model::{StoreUri, address, redact};
 use headwater_protocol::diagnosis::MachineMarks;
 
 use crate::node;
@@ -55,15 +54,7 @@ fn is_here(store: &StoreUri, mounts: &str) -> bool {
         StoreUri::Google(store) => store.endpoint.as_ref(),
         StoreUri::Azure(store) => store.endpoint.as_ref(),
     };
-    url.is_some_and(|url| redact::hosts(url).split(',').all(is_loopback))
-}
-
-fn is_loopback(address: &str) -> bool {
-    let host = match address.strip_prefix('[') {
-        Some(bracketed) => bracketed.split(']').next(),
-        None => address.split(':').next(),
-    };
-    host.is_some_and(|host| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()))
+    url.is_some_and(|url| redact::hosts(url).split(',').all(address::is_local))
 }
 
 /// The innermost mount decides, and of two at one place the later one.

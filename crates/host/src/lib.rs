@@ -4,10 +4,11 @@
 //! Each is a trait with its promises. All other crates use only the traits, so that the simulation can replace the
 //! environment. Only [`real`] accesses the operating system; [`memory`] has deterministic implementations for tests and
 //! the simulation. Monotonic time is not here: `tokio::time` is used directly, which a simulation can pause. Besides,
-//! [`backoff`] says how long to wait before the environment is asked again.
+//! [`backoff`] says how long to wait before the environment is asked again, and [`ability`] whether it can be relied on.
 //!
 //! Begin at [`Host`], which bundles the traits that most code needs.
 
+pub mod ability;
 pub mod backoff;
 pub mod blocking;
 pub mod clock;

@@ -3,6 +3,8 @@
 //! Everything here is plain data: no clock, no file system, no runtime. `docs/concepts.md` explains the terms.
 //! Begin with [`ids`] for the names of things, [`optime`] for positions in an oplog, and [`limits`] for all sizes and times.
 
+pub mod ability;
+pub mod address;
 pub mod alert_kind;
 pub mod backup_state;
 pub mod clock_step;
