@@ -37,6 +37,8 @@ pub struct Leadership {
     pub voters_lock: tokio::sync::Mutex<()>,
     pub(crate) member: Arc<Member>,
     pub(crate) since: watch::Sender<Option<Instant>>,
+    /// When this node last handed over to a daemon that can do more.
+    handed_over: parking_lot::Mutex<Option<Instant>>,
     pub(crate) scheduler: ActorRef<Scheduler>,
     pub(crate) coordinator: ActorRef<CheckpointCoordinator>,
 }
@@ -46,6 +48,7 @@ impl Leadership {
         Leadership {
             voters_lock: tokio::sync::Mutex::default(),
             since: watch::Sender::default(),
+            handed_over: parking_lot::Mutex::default(),
             scheduler: ActorRef::new(&member.ctx.host),
             coordinator: ActorRef::new(&member.ctx.host),
             member,

@@ -1,6 +1,8 @@
 //! The actors that every node runs, and [`Node`], by which requests reach them.
 
+mod ability_monitor;
 pub mod agent_registry;
+mod alert_relay;
 mod certificate_reloader;
 mod disk_monitor;
 pub mod failure_detector;
@@ -66,8 +68,8 @@ pub type Upcall<T> = Arc<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>;
 pub struct Duties {
     /// The addresses of the other nodes, to keep up to date.
     pub addresses: Addresses,
-    /// The stores besides the blockstore, whose claims are renewed.
-    pub separate_stores: Vec<Arc<dyn Objects>>,
+    /// Each store by itself, the blockstore first.
+    pub stores: Vec<Arc<dyn Objects>>,
     /// The certificate to reload.
     pub tls: Option<TlsAcceptor>,
     /// Registers the API keys of this node.

@@ -186,6 +186,8 @@ fn join_reasons(reasons: &BTreeSet<String>) -> Option<String> {
 pub struct Notifier {
     host: Host,
     channels: Vec<(Arc<dyn Channel>, Progress)>,
+    /// When [`Notifier::relay`] first saw each pending notice.
+    pending_since: BTreeMap<Notice, Instant>,
 }
 
 impl Notifier {
@@ -195,7 +197,11 @@ impl Notifier {
             .iter()
             .map(|channel| (channel.clone(), Progress::default()))
             .collect();
-        Notifier { host, channels }
+        Notifier {
+            host,
+            channels,
+            pending_since: BTreeMap::new(),
+        }
     }
 
     /// Sends what is owed, and returns the commands that record the results.
@@ -212,6 +218,42 @@ impl Notifier {
             .iter()
             .flat_map(|pending| self.delivery_commands(pending, state.level, now_ms))
             .collect()
+    }
+
+    /// Sends what has been owed for `patience`, in place of the leader. Returns the commands that record who has got it.
+    pub(crate) async fn relay(&mut self, state: &State, patience: Duration) -> Vec<Command> {
+        let mut notices = pending_notices(state);
+        let now = Instant::now();
+        let now_ms = self.host.clock.now_ms();
+
+        let known = std::mem::take(&mut self.pending_since);
+        notices.retain(|pending| {
+            let since = known.get(&pending.notice).copied().unwrap_or(now);
+            self.pending_since.insert(pending.notice.clone(), since);
+            now - since >= patience
+        });
+
+        self.start_sending(state, &notices, now, now_ms);
+        self.collect_results(now + ROUND_WAIT).await;
+        notices
+            .iter()
+            .filter_map(|pending| self.reached(pending, now_ms))
+            .collect()
+    }
+
+    /// The command that records the recipients which have newly taken a notice, if there are any.
+    fn reached(&self, pending: &PendingNotice<'_>, now_ms: i64) -> Option<Command> {
+        let notified = self.channels.iter().filter(|(channel, progress)| {
+            pending.is_owed_to(channel.recipient(), now_ms) && progress.taken.contains(&pending.notice)
+        });
+        let recipients: Vec<String> = notified.map(|(channel, _)| channel.recipient().to_owned()).collect();
+
+        (!recipients.is_empty()).then(|| Command::AlertReached {
+            id: pending.notice.id.clone(),
+            begun_ms: pending.notice.begun_ms,
+            end: pending.notice.is_end,
+            recipients,
+        })
     }
 
     /// Starts a task for each channel that has notices due, unless its last task still runs.
@@ -267,8 +309,9 @@ impl Notifier {
             .channels
             .iter()
             .filter(|(channel, _)| pending.is_owed_to(channel.recipient(), now_ms));
-        let (notified, missing): (Vec<_>, Vec<_>) =
-            owed.partition(|(_, progress)| progress.taken.contains(&pending.notice));
+        let missing: Vec<_> = owed
+            .filter(|(_, progress)| !progress.taken.contains(&pending.notice))
+            .collect();
         let reasons = missing.iter().filter_map(|(channel, progress)| {
             let reason = progress.rejected.get(&pending.notice).or(progress.failure.as_ref())?;
             Some(format!("{}: {reason}", channel.name()))
@@ -277,17 +320,8 @@ impl Notifier {
         let failure = join_reasons(&reasons.collect());
         let mut commands = Vec::new();
         // If only some channels have the notice, record which, so that a new leader does not notify them again.
-        if !missing.is_empty() && !notified.is_empty() && level.has(Feature::AlertDelivery) {
-            let recipients = notified
-                .iter()
-                .map(|(channel, _)| channel.recipient().to_owned())
-                .collect();
-            commands.push(Command::AlertReached {
-                id: id.clone(),
-                begun_ms,
-                end,
-                recipients,
-            });
+        if !missing.is_empty() && level.has(Feature::AlertDelivery) {
+            commands.extend(self.reached(pending, now_ms));
         }
 
         // Without a `failure`, this command says that all channels have the notice. With one, it records why some do not.

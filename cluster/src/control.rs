@@ -287,11 +287,12 @@ impl Control {
     /// Hands the leadership to another member, if this one leads; for a daemon that is about to end. Returns when
     /// another member leads, or after a time limit.
     pub async fn disable_elections(&self) {
-        self.members.disable_elections().await;
+        self.members.disable_elections(None).await;
     }
 
-    /// Hands the leadership over like [`Control::disable_elections`], but this member stays, and may be elected again.
-    pub async fn step_down(&self) {
+    /// Hands the leadership over like [`Control::disable_elections`], but this member stays, and may be elected again. The
+    /// `successor` is asked first.
+    pub async fn step_down(&self, successor: Option<NodeId>) {
         /// The caller may be stopped as soon as this node no longer leads, and elections must not stay off then.
         struct Enable<'a>(&'a Members);
         impl Drop for Enable<'_> {
@@ -301,7 +302,7 @@ impl Control {
         }
 
         let _afterwards = Enable(&self.members);
-        self.members.disable_elections().await;
+        self.members.disable_elections(successor).await;
     }
 
     /// Stands for election without waiting for the election timeout, because the leader `lost` has ended. The `supporters` have

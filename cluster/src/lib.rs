@@ -37,7 +37,7 @@ pub use apply::apply;
 pub use command::Command;
 pub use control::{Control, RaftFigures};
 pub use identity::{Identity, IdentityError};
-pub use plan::{expiry_time, key_files, placement, scrub};
+pub use plan::{expiry_time, key_files, needs, placement, scrub, succession};
 pub use queries::catalog::Catalog;
 pub use raft::error::ControlError;
 pub use raft::settings::Settings;

@@ -81,6 +81,7 @@ pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
         },
         interval: Duration::from_secs(3),
         store: Arc::new(OnceCell::from(store)),
+        health: Arc::default(),
     }
 }
 

@@ -8,13 +8,13 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, Feature};
 use headwater_protocol::actors::{ActorView, NodeActors};
-use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
+use headwater_protocol::admin::{ClusterView, InabilityView, NodeView, UpgradeView};
 use serde_json::json;
 
 use crate::cli::cluster::recover::Recover;
 use crate::cli::{complete, preview};
 use crate::confirm;
-use crate::output::{Format, counted, table};
+use crate::output::{Format, counted, seconds, table};
 
 /// Show and change the cluster of backup servers.
 #[derive(Debug, Subcommand)]
@@ -223,9 +223,10 @@ fn removal_text(view: &ClusterView, leaving: &NodeView) -> String {
 }
 
 fn text(view: &ClusterView) -> String {
-    let rows = view.nodes.iter().map(row).collect();
+    let rows = view.nodes.iter().map(|node| row(view, node)).collect();
     let header = ["node", "address", "version", "state", "role", "replica sets"];
     let mut out = table(&header, rows, "This daemon has no cluster yet.");
+    out.extend(view.unable.iter().map(inability_line));
 
     let lost = view.nodes.iter().filter(|node| node.voter && !node.answers).count();
     let voters = view.nodes.iter().filter(|node| node.voter).count();
@@ -250,6 +251,15 @@ fn text(view: &ClusterView) -> String {
         out.push_str(&upgrade_text(view, upgrade));
     }
     out
+}
+
+fn inability_line(unable: &InabilityView) -> String {
+    let InabilityView { process, need, .. } = unable;
+    let reason = unable.reason.replace(char::is_control, " ");
+    format!(
+        "\n{process} has lacked {need} for {}: {reason}",
+        seconds(unable.lasts_seconds)
+    )
 }
 
 /// Which nodes an upgrade waits for, and what to do about them.
@@ -284,7 +294,7 @@ fn upgrade_text(view: &ClusterView, upgrade: &UpgradeView) -> String {
     }
 }
 
-fn row(node: &NodeView) -> Vec<String> {
+fn row(view: &ClusterView, node: &NodeView) -> Vec<String> {
     let owns: Vec<String> = node.replica_sets.iter().map(ToString::to_string).collect();
     let role = match (node.leader, node.voter) {
         (true, _) => "leader",
@@ -295,7 +305,7 @@ fn row(node: &NodeView) -> Vec<String> {
         node.id.to_string(),
         node.address.clone(),
         node.version.clone().unwrap_or_else(|| "-".to_owned()),
-        state(node),
+        state(view, node),
         role.to_owned(),
         if owns.is_empty() {
             "-".to_owned()
@@ -305,11 +315,13 @@ fn row(node: &NodeView) -> Vec<String> {
     ]
 }
 
-fn state(node: &NodeView) -> String {
+fn state(view: &ClusterView, node: &NodeView) -> String {
+    let is_unable = view.unable.iter().any(|unable| unable.node == Some(node.id));
     match node {
         NodeView { answers: false, .. } => format!("unresponsive for {} s", node.silent_ms / 1000),
         NodeView { leaving: true, .. } => "leaving".to_owned(),
         NodeView { draining: true, .. } => "drained".to_owned(),
+        _ if is_unable => "unable".to_owned(),
         _ => "healthy".to_owned(),
     }
 }
@@ -349,6 +361,7 @@ mod tests {
             nodes: vec![node(1), node(2), node(3)],
             level: 2,
             upgrade: None,
+            unable: Vec::new(),
         }
     }
 

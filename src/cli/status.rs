@@ -10,8 +10,10 @@ use headwater_cluster::alerts::deployment_of_subject;
 use headwater_model::alert_kind::Scope;
 use headwater_model::readable::some_of;
 use headwater_model::server_version::Support;
-use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{BackupState, DeploymentView, Phase, ReplicaSetStatus, Status as StatusView};
+use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId};
+use headwater_protocol::admin::{
+    BackupState, DeploymentView, Phase, ProblemView, ReplicaSetStatus, Status as StatusView,
+};
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
@@ -88,6 +90,23 @@ fn unalerted_problems(status: &StatusView) -> impl Iterator<Item = &String> {
     status.alerts.iter().filter(move |problem| !is_alert(problem))
 }
 
+/// The reasons for the states of replica sets that no alert gives, as when an owner has just stopped answering.
+fn unalerted_troubles(status: &StatusView) -> Vec<(&ReplicaSetId, String)> {
+    let has_alert = |set: &ReplicaSetId, trouble: &ProblemView| {
+        let is_its_alert = |alert: &AlertView| alert.subject == set.to_string() || alert.reason == trouble.reason;
+        let mut of_its_kind = status.open_alerts.iter().filter(|alert| alert.kind == trouble.kind);
+        of_its_kind.any(is_its_alert)
+    };
+
+    let mut reasons = Vec::new();
+    for ReplicaSetStatus { name, troubles, .. } in &status.replica_sets {
+        let unalerted = troubles.iter().filter(|trouble| !has_alert(name, trouble));
+        let invocation = Invocation::about(name.deployment());
+        reasons.extend(unalerted.map(|trouble| (name, invocation.complete(&trouble.reason))));
+    }
+    reasons
+}
+
 fn text(status: &StatusView) -> String {
     let is_unreached = |name: &DeploymentName| status.replica_sets.iter().all(|set| set.name.deployment() != name);
     let unreached = status
@@ -131,6 +150,9 @@ fn text(status: &StatusView) -> String {
         });
     }
 
+    for (subject, reason) in unalerted_troubles(status) {
+        out.push_str(&format!("\nproblem: {subject}: {reason}"));
+    }
     for problem in unalerted_problems(status) {
         out.push_str(&format!("\nalert: {problem}"));
     }
@@ -365,6 +387,7 @@ pub mod samples {
             }),
             last_snapshot: None,
             scan: None,
+            sync_activity: None,
             problem: None,
             state: None,
             troubles: Vec::new(),

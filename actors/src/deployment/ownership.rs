@@ -24,6 +24,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::runner::RestoreActor;
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::deployment::check::{SourceDocuments, SourceReport};
 use crate::deployment::sync::DocumentsFetched;
@@ -149,6 +150,8 @@ impl Owned {
 pub struct Ownership {
     pub(crate) member: Arc<Member>,
     open: Mutex<BTreeMap<ReplicaSetId, Arc<Owned>>>,
+    /// Since when each attempt to open a replica set under an epoch has failed.
+    failing_since: Mutex<BTreeMap<ReplicaSetId, (Epoch, Instant)>>,
     /// How many were opened: they are dealt to the threads in turn.
     times_opened: AtomicUsize,
 }
@@ -158,6 +161,7 @@ impl Ownership {
         Ownership {
             member,
             open: Mutex::default(),
+            failing_since: Mutex::default(),
             times_opened: AtomicUsize::new(0),
         }
     }
@@ -212,7 +216,9 @@ impl Ownership {
         }
 
         let ctx = &self.member.ctx;
-        let set = ReplicaSetContext::open(ctx.clone(), id.clone(), epoch).await?;
+        let set = ReplicaSetContext::open(ctx.clone(), id.clone(), epoch).await;
+        self.record_attempt(id, epoch, set.is_ok());
+        let set = set?;
 
         let mut open = self.open.lock();
         // Another task may have opened it meanwhile. Then one of the two is dropped before it was used.
@@ -237,6 +243,21 @@ impl Ownership {
         Ok(owned)
     }
 
+    fn record_attempt(&self, id: &ReplicaSetId, epoch: Epoch, has_opened: bool) {
+        let mut failing = self.failing_since.lock();
+        let known = failing.remove(id).filter(|(failed_under, _)| *failed_under == epoch);
+        if !has_opened {
+            failing.insert(id.clone(), known.unwrap_or((epoch, Instant::now())));
+        }
+    }
+
+    /// For how long this node has failed to open a replica set under this epoch, if it has.
+    pub fn unopened_for(&self, id: &ReplicaSetId, epoch: Epoch) -> Option<Duration> {
+        let failing = self.failing_since.lock();
+        let (failed_under, since) = failing.get(id)?;
+        (*failed_under == epoch).then(|| since.elapsed())
+    }
+
     pub(crate) fn times_opened(&self) -> usize {
         self.times_opened.load(Ordering::Relaxed)
     }
@@ -254,5 +275,11 @@ impl Ownership {
             }
             is_kept
         });
+
+        let is_current =
+            |id: &ReplicaSetId, epoch| state.replica_sets.get(id).is_some_and(|record| record.epoch == epoch);
+        self.failing_since
+            .lock()
+            .retain(|id, (epoch, _)| is_current(id, *epoch));
     }
 }

@@ -1,13 +1,14 @@
 //! The actor that checks all backups, submits the start and end of each alert, and notifies people. What it cannot see, such as
-//! a replica set whose owner does not answer, starts and ends no alert.
+//! a replica set whose owner does not answer, ends no alert, and starts only that of a backup that does not advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
+use headwater_backup::replica_set::batching;
 use headwater_cluster::Command;
-use headwater_cluster::alerts::{self, AlertInputs};
+use headwater_cluster::alerts::{self, AlertInputs, ProgressWatch, Standstills};
 use headwater_host::Task;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
@@ -15,6 +16,7 @@ use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::node::Upcall;
+use crate::node::failure_detector::Peers;
 use crate::notifier::Notifier;
 use crate::tree::{ActorSlot, Role, Supervised};
 
@@ -28,6 +30,10 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) struct AlertMonitor {
     ctx: NodeContext,
+    peers: Arc<Peers>,
+    progress: ProgressWatch,
+    /// The origin of the times in `progress`.
+    began: Instant,
     /// Collects the state of all backups of the cluster.
     survey: Upcall<AlertInputs>,
     /// The alerts whose text was changed lately.
@@ -42,15 +48,18 @@ impl Supervised for AlertMonitor {
     const NAME: &'static str = "alert monitor";
     const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
-    type Args = (NodeContext, Upcall<AlertInputs>);
+    type Args = (NodeContext, Arc<Peers>, Upcall<AlertInputs>);
     type Shared = ();
 
-    async fn build((ctx, survey): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+    async fn build((ctx, peers, survey): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(AlertMonitor {
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
             next_heartbeat: Instant::now(),
             heartbeat_call: None,
             ctx,
+            peers,
+            progress: ProgressWatch::default(),
+            began: Instant::now(),
             survey,
             reworded: BTreeMap::new(),
         })
@@ -60,9 +69,11 @@ impl Supervised for AlertMonitor {
 impl AlertMonitor {
     /// Only a complete check gets here, so the heartbeat also stops if this actor hangs.
     fn send_heartbeat(&mut self) {
+        let state = self.ctx.control.state();
         if let Some(heartbeat) = &self.ctx.tuning.channels.heartbeat
             && self.next_heartbeat <= Instant::now()
-            && alerts::is_all_well(&self.ctx.control.state())
+            && alerts::is_all_well(&state)
+            && self.progress.accounts_for_all(&state)
         {
             self.next_heartbeat = Instant::now() + HEARTBEAT_EVERY;
             let call = heartbeat().unwrap_or_else(|error| tracing::warn!("the heartbeat was not sent: {}", error.why));
@@ -73,9 +84,14 @@ impl AlertMonitor {
 
 impl Work for AlertMonitor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        let inputs = (self.survey)().await;
+        let mut inputs = (self.survey)().await;
         let state = self.ctx.control.state();
         let now_ms = self.ctx.now_ms();
+        let running_ms = self.began.elapsed().as_millis() as u64;
+        inputs.standstills = Some(Standstills {
+            of_backups: self.progress.observe(&state, &inputs, running_ms),
+            threshold_s: batching::behind_s(&self.ctx.tuning),
+        });
         let problems = alerts::evaluate(&state, &inputs, &self.ctx.tuning.thresholds, now_ms);
 
         self.reworded.retain(|_, when| when.elapsed() < REWORD_EVERY);
@@ -108,6 +124,7 @@ impl Work for AlertMonitor {
 
         let is_all_recorded = next == NextStep::After(CHECK_EVERY);
         if is_all_recorded {
+            self.peers.record_alert_check();
             self.send_heartbeat();
             if problems.is_empty() {
                 next = NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals());

@@ -1,13 +1,15 @@
-//! The actor that assigns replica sets to daemons and deployments to agents, and repairs the membership of the Raft group.
+//! The actor that assigns replica sets to daemons and deployments to agents, hands the leadership to a daemon that can do more
+//! with it, and repairs the membership of the Raft group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
-use headwater_cluster::{Command, NodeId, leases, placement};
+use headwater_cluster::{Command, NodeId, leases, placement, succession};
 use headwater_model::limits;
 use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::leader::submit_plan;
 use crate::node::Node;
@@ -20,6 +22,11 @@ const SHORT_PAUSE: Duration = Duration::from_millis(200);
 /// The leader that starts a membership change finishes it. If one is still open after this time, that leader is gone,
 /// and the present one finishes it.
 const REPAIR_MEMBERSHIP_AFTER: Duration = Duration::from_secs(20);
+/// A new leader first moves the replica sets that need it, and hears from every daemon.
+const LEADS_AT_LEAST: Duration = Duration::from_secs(5);
+/// A daemon that is elected again after it has handed over stays for so long. Its successor may be unable to win, and each election
+/// holds up commands for some seconds.
+const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
 
 /// An agent has asked for orders. The reply comes once the leases that are due are granted.
 #[derive(Message)]
@@ -97,7 +104,7 @@ impl Scheduler {
     async fn place_replica_sets(&self) -> Result<bool, String> {
         let Node { ctx, peers, .. } = &*self.node;
         let state = ctx.control.state();
-        let plan = placement::plan(&state, &peers.health(), ctx.tuning.node_timeouts);
+        let plan = placement::plan(&state, &peers.reports(), ctx.tuning.node_timeouts);
         for command in &plan {
             if let Command::Assign { set, node, .. } = command {
                 let from = state.replica_sets.get(set).map(|record| record.node.0);
@@ -127,6 +134,33 @@ impl Scheduler {
         }
     }
 
+    /// The daemon that should lead instead, if it is time for that.
+    fn due_successor(&self, time_as_leader: Duration) -> Option<NodeId> {
+        let Node {
+            ctx, peers, leadership, ..
+        } = &*self.node;
+        let mut handed_over = leadership.handed_over.lock();
+        if time_as_leader < LEADS_AT_LEAST || handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_EVERY) {
+            return None;
+        }
+
+        let own = peers.abilities_of_this_node();
+        let successor = succession::successor(&ctx.control.state(), ctx.node, &own, &peers.candidates())?;
+        *handed_over = Some(Instant::now());
+        Some(successor)
+    }
+
+    async fn step_down(&self, successor: Option<NodeId>) -> Result<NextStep, WorkError> {
+        // The task is detached, since this actor is stopped as soon as the node no longer counts as the leader.
+        let ctx = &self.node.ctx;
+        let control = ctx.control.clone();
+        ctx.host
+            .spawn(async move { control.step_down(successor).await })
+            .detach()
+            .await?;
+        Ok(NextStep::After(SHORT_PAUSE))
+    }
+
     /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
     /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
     fn is_unreachable(&self, time_as_leader: Duration) -> bool {
@@ -150,18 +184,16 @@ impl Work for Scheduler {
 
         if self.is_unreachable(time_as_leader) {
             tracing::warn!("the other nodes do not reach this leader: it steps down");
-            // The task is detached, since this actor is stopped as soon as the node no longer counts as the leader.
-            let ctx = &self.node.ctx;
-            let control = ctx.control.clone();
-            ctx.host
-                .spawn(async move { control.step_down().await })
-                .detach()
-                .await?;
-            return Ok(NextStep::After(SHORT_PAUSE));
+            return self.step_down(None).await;
         }
 
         let placed = self.place_replica_sets().await;
         let granted = grant_leases(&self.node).await;
+        if let Some(successor) = self.due_successor(time_as_leader) {
+            tracing::warn!(%successor, "another daemon reaches what this leader lacks: it hands over");
+            tracing::trace!(target: "mark", "ability: the leader handed over");
+            return self.step_down(Some(successor)).await;
+        }
         if time_as_leader > REPAIR_MEMBERSHIP_AFTER {
             self.repair_membership().await;
         }

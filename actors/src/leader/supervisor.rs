@@ -45,7 +45,7 @@ impl Supervised for LeaderSupervisor {
             slot.supervise_timer::<FeatureLevel>(Lane::Control, (ctx.clone(), node.peers.clone(), leadership.clone())),
             slot.supervise_timer::<TimeKeeper>(Lane::Control, ctx.clone()),
             // These read every deployment or the whole trash, which would delay pings.
-            slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), survey)),
+            slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), node.peers.clone(), survey)),
             slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
             slot.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
         ];

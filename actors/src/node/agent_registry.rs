@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Context, Handler, Message};
-use headwater_cluster::alerts::Problem;
 use headwater_model::DeploymentName;
 use headwater_node::work::{NextStep, Work, WorkError};
-use headwater_peers::agents::KnownAgents;
+use headwater_peers::agents::{AgentProblem, KnownAgents};
 use headwater_protocol::agent::{OrdersRequest, SourceTrial, SourceTried};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -74,7 +73,7 @@ impl Agents {
     }
 
     /// See [`KnownAgents::unopened`].
-    pub fn unopened(&self) -> BTreeMap<DeploymentName, Vec<Problem>> {
+    pub fn unopened(&self) -> BTreeMap<DeploymentName, Vec<AgentProblem>> {
         let ctx = &self.leadership.member.ctx;
         self.known()
             .unopened(&ctx.control.state(), self.leadership.leads_for(), ctx.now_ms())

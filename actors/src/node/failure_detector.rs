@@ -4,7 +4,7 @@
 //! [`Peers`] is what the rest of the daemon reads, and it outlives restarts of the actor. A step lasts one round of pings.
 //! Pings, an election and a search for moved nodes may take longer, so they are futures in the actor, which each step polls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +13,20 @@ use futures::future::{LocalBoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use headwater_cluster::alerts::Directory;
-use headwater_cluster::placement::NodeHealth;
+use headwater_cluster::needs::{self, Abilities, AbilitiesByNode};
+use headwater_cluster::placement::{NodeHealth, NodeReports};
+use headwater_cluster::succession::Candidate;
 use headwater_cluster::{Addresses, NodeId, Program};
+use headwater_host::ability::AbilityWatch;
+use headwater_model::Feature;
+use headwater_model::ability::Need;
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::heartbeats::Heartbeats;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{PeerRequest, Pinged, Pong};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::leader::Leadership;
 use crate::node::membership::Member;
@@ -45,6 +52,10 @@ pub struct Peers {
     heartbeats: watch::Sender<Heartbeats>,
     /// Published by the disk monitor.
     pub(super) own_directories: watch::Sender<Vec<Directory>>,
+    /// Kept by the ability monitor.
+    pub(super) own_abilities: Mutex<BTreeMap<Need, AbilityWatch>>,
+    /// When the alert monitor of this node last completed a check.
+    own_alert_check: Mutex<Option<Instant>>,
     pub(super) detector: ActorRef<FailureDetector>,
 }
 
@@ -56,6 +67,8 @@ impl Peers {
             tree,
             heartbeats: watch::Sender::default(),
             own_directories: watch::Sender::default(),
+            own_abilities: Mutex::default(),
+            own_alert_check: Mutex::default(),
             detector,
         }
     }
@@ -68,6 +81,12 @@ impl Peers {
     /// Answers the ping of another node.
     pub fn pong(&self, from: NodeId) -> Pong {
         self.detector.hint(PingReceived(from));
+
+        let voters = self.member.ctx.control.voters();
+        let candidates = self.candidates();
+        let is_able = |candidate: &Candidate| candidate.reaches_majority && needs::has_everything(&candidate.abilities);
+        let able_peers = candidates.iter().filter(|(_, candidate)| is_able(candidate));
+        let alerts_checked = self.own_alert_check.lock().map(|at| at.elapsed());
         Pong {
             leaving: self.member.is_leaving(),
             program: Some(self.member.ctx.tuning.program),
@@ -75,7 +94,73 @@ impl Peers {
             failing: self.tree.failing_auxiliaries(),
             refusing: self.heartbeats().refusing(),
             clock_ms: Some(self.member.ctx.now_ms()),
+            abilities: self.abilities_of_this_node(),
+            reaches_majority: 2 * (candidates.len() + 1) > voters.len(),
+            able_peers: able_peers.map(|(id, _)| *id).collect(),
+            alerts_checked_ms: alerts_checked.map(|ago| ago.as_millis() as u64),
         }
+    }
+
+    pub(crate) fn abilities_of_this_node(&self) -> Abilities {
+        let watches = self.own_abilities.lock();
+        let probed = watches.iter().map(|(need, watch)| (need.clone(), watch.ability()));
+        probed.chain(self.member.ctx.channel_health.inabilities()).collect()
+    }
+
+    /// The other nodes that answer, and that stay.
+    fn reached(&self) -> BTreeSet<NodeId> {
+        let ctx = &self.member.ctx;
+        let mut health = self.health();
+        health.retain(|id, node| *id != ctx.node && !node.leaving && !node.is_lost(ctx.tuning.node_timeouts));
+        health.into_keys().collect()
+    }
+
+    /// The abilities of the nodes that answer, including this one's.
+    pub fn abilities(&self) -> AbilitiesByNode {
+        let reached = self.reached();
+        let heartbeats = self.heartbeats();
+        let of_others = reached
+            .into_iter()
+            .filter_map(|id| Some((id, heartbeats.candidate(id)?.abilities.clone())));
+        let own = (self.member.ctx.node, self.abilities_of_this_node());
+        of_others.chain([own]).collect()
+    }
+
+    /// All that the placement of replica sets depends on.
+    pub fn reports(&self) -> NodeReports {
+        NodeReports {
+            health: self.health(),
+            abilities: self.abilities(),
+        }
+    }
+
+    /// The other voters that answer.
+    pub(crate) fn candidates(&self) -> BTreeMap<NodeId, Candidate> {
+        let voters = self.member.ctx.control.voters();
+        let reached = self.reached();
+        let heartbeats = self.heartbeats();
+        let voting = reached.intersection(&voters);
+        voting
+            .filter_map(|id| Some((*id, heartbeats.candidate(*id)?.clone())))
+            .collect()
+    }
+
+    /// The leader, if it is this node or exchanges pings with it. Raft also knows a leader whose messages only arrive here.
+    pub fn reached_leader(&self) -> Option<NodeId> {
+        let ctx = &self.member.ctx;
+        let is_lost = |id: NodeId| self.heartbeats().of(id).is_lost(ctx.tuning.node_timeouts);
+        ctx.control.leader().filter(|id| *id == ctx.node || !is_lost(*id))
+    }
+
+    /// Records that this node has checked all backups as the leader, and recorded their alerts.
+    pub(crate) fn record_alert_check(&self) {
+        *self.own_alert_check.lock() = Some(Instant::now());
+    }
+
+    /// When any node last did that.
+    pub(crate) fn alerts_checked_at(&self) -> Option<Instant> {
+        let own = *self.own_alert_check.lock();
+        own.max(self.heartbeats().alerts_checked_at())
     }
 
     /// The health of every node, including this one's.
@@ -147,6 +232,13 @@ impl Peers {
                 .is_some_and(|node| !node.is_lost(ctx.tuning.node_timeouts))
         });
         programs
+    }
+
+    /// Whether a node answers, and runs a program that has a feature. The feature level of the cluster may be lower.
+    pub fn supports(&self, node: NodeId, feature: Feature) -> bool {
+        self.programs()
+            .get(&node)
+            .is_some_and(|program| program.level.has(feature))
     }
 
     /// The auxiliary actors of each node that keep failing, including this one's.

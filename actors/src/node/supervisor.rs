@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 use crate::deployment::supervisor::DeploymentSupervisor;
 use crate::leader::supervisor::LeaderSupervisor;
+use crate::node::ability_monitor::AbilityMonitor;
+use crate::node::alert_relay::AlertRelay;
 use crate::node::certificate_reloader::CertificateReloader;
 use crate::node::disk_monitor::DiskMonitor;
 use crate::node::leader_alarm::LeaderAlarm;
@@ -81,6 +83,7 @@ impl NodeSupervisor {
             tree, peers, agents, ..
         } = &node;
         let membership = ActorRef::new(&node.ctx.host);
+        let separate_stores = duties.stores.iter().skip(1).cloned().collect();
         let mut permanent = vec![
             tree.supervise(
                 Lane::Control,
@@ -95,8 +98,10 @@ impl NodeSupervisor {
                 (peers.clone(), node.leadership.clone(), duties.addresses.clone()),
             ),
             tree.supervise(Lane::Control, Subject::Node, &agents.registry, agents.clone()),
-            tree.supervise_timer::<StoreGuard>(Lane::Control, (node.store.clone(), duties.separate_stores.clone())),
+            tree.supervise_timer::<StoreGuard>(Lane::Control, (node.store.clone(), separate_stores)),
             tree.supervise_timer::<DiskMonitor>(Lane::Control, peers.clone()),
+            // It reads every deployment and connects to targets, which would delay pings.
+            tree.supervise_timer::<AbilityMonitor>(Lane::Data(1), (peers.clone(), duties.stores.clone())),
         ];
 
         if let Some(tls) = duties.tls.clone() {
@@ -104,6 +109,7 @@ impl NodeSupervisor {
         }
         if !node.ctx.tuning.channels.all.is_empty() {
             permanent.push(tree.supervise_timer::<LeaderAlarm>(Lane::Control, node.clone()));
+            permanent.push(tree.supervise_timer::<AlertRelay>(Lane::Control, peers.clone()));
         }
 
         NodeSupervisor {

@@ -7,12 +7,15 @@
 mod clock_jump;
 mod evaluate;
 mod followers;
+mod inabilities;
 mod key_files;
 mod plan;
 mod problem;
+mod stalls;
 mod stores;
 
 pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, actor_failing, damage, evaluate, stopped};
 pub use plan::plan;
 pub use problem::{Problem, is_all_well, open_problems, state_of};
+pub use stalls::{Progress, ProgressWatch, Standstill, Standstills, stall};
 pub use stores::StoreSafety;

@@ -1,14 +1,15 @@
 //! Decides which node should own which replica set. Pure: the leader passes what it sees, and submits the planned
 //! commands.
 //!
-//! A replica set stays with its owner, whose cache is warm, unless the owner is lost, leaves, or is drained; or unless
-//! another node owns so much less that a move is worth a cold cache. A wrong decision costs time, never data: the
-//! control state and the store refuse a former owner by its epoch.
+//! A replica set stays with its owner, whose cache is warm, unless the owner is lost, leaves, or is drained; unless it
+//! lacks something that another node has proved to have; or unless another node owns so much less that a move is worth a
+//! cold cache. A wrong decision costs time, never data: the control state and the store refuse a former owner by its epoch.
 
 use std::collections::BTreeMap;
 
-use headwater_model::Phase;
+use headwater_model::{Phase, ReplicaSetId};
 
+use super::needs::{self, Abilities, AbilitiesByNode};
 use crate::command::Command;
 use crate::records::nodes::NodeId;
 use crate::state::State;
@@ -51,14 +52,28 @@ impl Default for NodeTimeouts {
     }
 }
 
+/// What the planning node sees of all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct NodeReports {
+    /// Whether they answer.
+    pub health: BTreeMap<NodeId, NodeHealth>,
+    /// Whether they can work.
+    pub abilities: AbilitiesByNode,
+}
+
+impl NodeReports {
+    fn abilities_of(&self, node: NodeId) -> &Abilities {
+        const UNREPORTED: &Abilities = &Abilities::new();
+        self.abilities.get(&node).unwrap_or(UNREPORTED)
+    }
+}
+
 /// The nodes that may own replica sets, each with how many it owns.
-fn load_of_eligible_nodes(
-    state: &State,
-    nodes: &BTreeMap<NodeId, NodeHealth>,
-    timeouts: NodeTimeouts,
-) -> BTreeMap<NodeId, usize> {
+type Load = BTreeMap<NodeId, usize>;
+
+fn load_of_eligible_nodes(state: &State, nodes: &NodeReports, timeouts: NodeTimeouts) -> Load {
     let fit = state.nodes.iter().filter(|(id, node)| {
-        let seen = nodes.get(id);
+        let seen = nodes.health.get(id);
         !node.draining && seen.is_some_and(|health| !health.leaving && !health.is_lost(timeouts))
     });
     fit.map(|(id, _)| {
@@ -68,24 +83,47 @@ fn load_of_eligible_nodes(
     .collect()
 }
 
-/// The node that should own a new replica set: the one that owns the fewest.
-pub fn choose(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Option<NodeId> {
-    least_loaded(&load_of_eligible_nodes(state, nodes, timeouts))
+/// The node that should own a new replica set.
+pub fn choose(state: &State, set: &ReplicaSetId, nodes: &NodeReports, timeouts: NodeTimeouts) -> Option<NodeId> {
+    least_troubled(state, set, &load_of_eligible_nodes(state, nodes, timeouts), nodes)
 }
 
-fn least_loaded(load: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
-    load.iter().min_by_key(|(id, owned)| (**owned, **id)).map(|(id, _)| *id)
+/// Of the nodes with the least trouble, the one that owns the fewest. A replica set without an owner waits for no proof.
+fn least_troubled(state: &State, set: &ReplicaSetId, load: &Load, nodes: &NodeReports) -> Option<NodeId> {
+    let needs = needs::of_owner(state, set);
+    let ranked = load
+        .iter()
+        .map(|(id, owned)| (needs.troubles(nodes.abilities_of(*id)), *owned, *id));
+    ranked.min().map(|(.., id)| id)
+}
+
+/// The node that would do more of the work for a replica set than its owner does.
+fn abler(state: &State, set: &ReplicaSetId, owner: NodeId, load: &Load, nodes: &NodeReports) -> Option<NodeId> {
+    let of_owner = nodes.abilities_of(owner);
+    if !needs::lacks_something(of_owner) {
+        return None;
+    }
+
+    let needs = needs::of_owner(state, set);
+    let ranked = load.iter().filter_map(|(id, owned)| {
+        let shortage = needs.after_move(of_owner, nodes.abilities_of(*id))?;
+        Some((shortage, *owned, *id))
+    });
+    ranked.min().map(|(.., id)| id)
 }
 
 /// The commands that move every replica set to a node that can own it.
-pub fn plan(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Vec<Command> {
+pub fn plan(state: &State, nodes: &NodeReports, timeouts: NodeTimeouts) -> Vec<Command> {
     let mut load = load_of_eligible_nodes(state, nodes, timeouts);
     let mut moves = Vec::new();
     for (id, set) in &state.replica_sets {
-        if load.contains_key(&set.node) {
-            continue;
-        }
-        let Some(node) = least_loaded(&load) else { break };
+        let next_owner = if load.contains_key(&set.node) {
+            abler(state, id, set.node, &load, nodes)
+        } else {
+            least_troubled(state, id, &load, nodes)
+        };
+        let Some(node) = next_owner else { continue };
+
         load.entry(node).and_modify(|owned| *owned += 1);
         moves.push(Command::Assign {
             set: id.clone(),
@@ -101,34 +139,29 @@ pub fn plan(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeT
 }
 
 /// One move from the node with the most replica sets to the one with the fewest, if they differ by at least two.
-fn balance(
-    state: &State,
-    load: &BTreeMap<NodeId, usize>,
-    nodes: &BTreeMap<NodeId, NodeHealth>,
-    timeouts: NodeTimeouts,
-) -> Option<Command> {
+fn balance(state: &State, load: &Load, nodes: &NodeReports, timeouts: NodeTimeouts) -> Option<Command> {
     let is_steady = |id: &NodeId| {
-        nodes
-            .get(id)
-            .is_some_and(|health| health.steady_ms >= timeouts.steady_ms)
+        let health = nodes.health.get(id);
+        health.is_some_and(|health| health.steady_ms >= timeouts.steady_ms)
     };
-    let (to, fewest) = load
-        .iter()
-        .filter(|(id, _)| is_steady(id))
-        .min_by_key(|(id, owned)| (**owned, **id))?;
     let (from, most) = load.iter().max_by_key(|(id, owned)| (**owned, **id))?;
-    if *most < fewest + 2 {
-        return None;
-    }
-
-    // An initial sync that is under way would lose what it has not published.
-    let (id, set) = state
-        .replica_sets
+    let mut emptier: Vec<_> = load
         .iter()
-        .find(|(_, set)| set.node == *from && set.phase == Phase::Complete)?;
-    Some(Command::Assign {
-        set: id.clone(),
-        node: *to,
-        expected: set.epoch,
+        .filter(|(id, owned)| is_steady(id) && **owned + 2 <= *most)
+        .collect();
+    emptier.sort_by_key(|(id, owned)| (**owned, **id));
+
+    emptier.into_iter().find_map(|(to, _)| {
+        let suits = |id: &ReplicaSetId| needs::of_owner(state, id).troubles(nodes.abilities_of(*to)) == (0, 0);
+        // An initial sync that is under way would lose what it has not published.
+        let (id, set) = state
+            .replica_sets
+            .iter()
+            .find(|(id, set)| set.node == *from && set.phase == Phase::Complete && suits(id))?;
+        Some(Command::Assign {
+            set: id.clone(),
+            node: *to,
+            expected: set.epoch,
+        })
     })
 }

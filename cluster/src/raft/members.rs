@@ -190,8 +190,9 @@ impl Members {
 
     /// This version of openraft cannot transfer leadership. So the leader sends no heartbeats until the others may
     /// vote, and asks one of them to stand for election.
-    pub(crate) async fn disable_elections(&self) {
-        let others: Vec<u64> = self.voters().into_iter().filter(|id| *id != self.node.0).collect();
+    pub(crate) async fn disable_elections(&self, successor: Option<NodeId>) {
+        let mut others: Vec<u64> = self.voters().into_iter().filter(|id| *id != self.node.0).collect();
+        others.sort_by_key(|id| Some(NodeId(*id)) != successor);
         let mut metrics = self.raft.metrics();
         if metrics.borrow().state != ServerState::Leader || others.is_empty() {
             return;

@@ -189,7 +189,7 @@ async fn an_unreachable_leader_that_steps_down_while_it_writes_is_not_elected_ag
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
     };
-    tokio::join!(control.step_down(), writing);
+    tokio::join!(control.step_down(None), writing);
     assert_ne!(trio.submit(add_key(2)).await.0, quickest);
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact, plan};
 use headwater_cluster::{RejectionKind, State, apply};
+use headwater_model::ability::Ability;
 
 use crate::samples::*;
 
@@ -79,4 +80,23 @@ fn of_two_that_were_chosen_at_once_one_gets_it() {
         Some(RejectionKind::Stale)
     );
     assert_eq!(state.leases[&deployment()].agent, "b");
+}
+
+#[test]
+fn an_agent_without_its_source_loses_the_lease_only_to_one_with_proof() {
+    let reporting = |abilities: [Ability; 2]| {
+        let mut agents = heard(&[("a", 0), ("b", 0)]);
+        for (contact, ability) in agents.values_mut().zip(abilities) {
+            contact.abilities.insert(deployment(), [(None, ability)].into());
+        }
+        agents
+    };
+    let grants = |abilities| plan(&held_by("a"), &reporting(abilities), LONG);
+    assert_eq!(grants([unable(), Ability::Able]), [grant("b", 1)]);
+    assert_eq!(grants([unable(), Ability::Unproven]), []);
+    assert_eq!(grants([unable(), unable()]), []);
+    assert_eq!(grants([Ability::Failing, Ability::Able]), []);
+
+    let without_holder = plan(&registered(), &reporting([unable(), Ability::Unproven]), LONG);
+    assert_eq!(without_holder, [grant("b", 0)]);
 }

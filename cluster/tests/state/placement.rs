@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use headwater_cluster::placement::{NodeHealth, NodeTimeouts, choose, plan};
+use headwater_cluster::needs::Abilities;
+use headwater_cluster::placement::{NodeHealth, NodeReports, NodeTimeouts, choose, plan};
+use headwater_cluster::succession::{Candidate, successor};
 use headwater_cluster::{Command, NodeId, State};
+use headwater_model::ability::{Ability, Need};
 use headwater_model::{Epoch, Phase};
 
-use crate::samples::done;
+use crate::samples::{done, set, unable, wrapped};
 
 const PATIENCE: NodeTimeouts = NodeTimeouts {
     lost_ms: 2000,
@@ -50,16 +53,19 @@ fn set_phases(state: &mut State, phase: Phase) {
     }
 }
 
-fn all_well() -> BTreeMap<NodeId, NodeHealth> {
+fn all_well() -> NodeReports {
     let well = NodeHealth {
         steady_ms: 60_000,
         ..NodeHealth::default()
     };
-    (1..=3).map(|id| (NodeId(id), well)).collect()
+    NodeReports {
+        health: (1..=3).map(|id| (NodeId(id), well)).collect(),
+        ..NodeReports::default()
+    }
 }
 
 /// How many replica sets each node would own after the plan, and how many moves that takes.
-fn after(state: &State, sights: &BTreeMap<NodeId, NodeHealth>) -> ([usize; 3], usize) {
+fn after(state: &State, sights: &NodeReports) -> ([usize; 3], usize) {
     let moves = plan(state, sights, PATIENCE);
     let mut state = state.clone();
     moves.iter().for_each(|command| drop(done(&mut state, command)));
@@ -67,9 +73,9 @@ fn after(state: &State, sights: &BTreeMap<NodeId, NodeHealth>) -> ([usize; 3], u
     ([owned(1), owned(2), owned(3)], moves.len())
 }
 
-fn with(id: u64, change: impl Fn(&mut NodeHealth)) -> BTreeMap<NodeId, NodeHealth> {
+fn with(id: u64, change: impl Fn(&mut NodeHealth)) -> NodeReports {
     let mut sights = all_well();
-    change(sights.get_mut(&NodeId(id)).unwrap());
+    change(sights.health.get_mut(&NodeId(id)).unwrap());
     sights
 }
 
@@ -111,9 +117,9 @@ fn what_a_removed_node_owned_is_spread_too() {
 #[test]
 fn without_another_node_every_replica_set_stays() {
     let mut sights = all_well();
-    sights.values_mut().for_each(|health| health.silent_ms = 9000);
+    sights.health.values_mut().for_each(|health| health.silent_ms = 9000);
     assert_eq!(after(&owning([2, 1, 0]), &sights), ([2, 1, 0], 0));
-    assert_eq!(choose(&owning([0, 0, 0]), &sights, PATIENCE), None);
+    assert_eq!(choose(&owning([0, 0, 0]), &set(), &sights, PATIENCE), None);
 }
 
 #[test]
@@ -135,8 +141,14 @@ fn a_replica_set_in_initial_sync_is_not_moved_for_balance() {
 
 #[test]
 fn a_new_replica_set_goes_to_the_node_with_the_fewest() {
-    assert_eq!(choose(&owning([1, 2, 0]), &all_well(), PATIENCE), Some(NodeId(3)));
-    assert_eq!(choose(&owning([1, 1, 1]), &all_well(), PATIENCE), Some(NodeId(1)));
+    assert_eq!(
+        choose(&owning([1, 2, 0]), &set(), &all_well(), PATIENCE),
+        Some(NodeId(3))
+    );
+    assert_eq!(
+        choose(&owning([1, 1, 1]), &set(), &all_well(), PATIENCE),
+        Some(NodeId(1))
+    );
 }
 
 #[test]
@@ -150,4 +162,85 @@ fn a_move_names_the_epoch_it_ends() {
             ..
         }]
     ));
+}
+
+/// Three nodes that answer, and report this of one need. They have the store, unless that is the need.
+fn reporting(need: &Need, abilities: [Ability; 3]) -> NodeReports {
+    let of_node = |ability| Abilities::from_iter([(Need::Store, Ability::Able), (need.clone(), ability)]);
+    NodeReports {
+        abilities: (1..).map(NodeId).zip(abilities.map(of_node)).collect(),
+        ..all_well()
+    }
+}
+
+#[test]
+fn a_replica_set_leaves_an_unable_owner_only_for_a_node_with_proof() {
+    use Ability::{Able, Failing, Unproven};
+    let owned_after = |abilities| after(&owning([1, 0, 0]), &reporting(&Need::Store, abilities)).0;
+    assert_eq!(owned_after([unable(), Unproven, Able]), [0, 0, 1]);
+    assert_eq!(owned_after([unable(), Failing, unable()]), [1, 0, 0]);
+    assert_eq!(owned_after([Failing, Able, Able]), [1, 0, 0]);
+}
+
+#[test]
+fn a_missing_master_key_concerns_only_its_deployments() {
+    let mut state = owning([2, 1, 1]);
+    state.deployments.get_mut(&"d1-0".parse().unwrap()).unwrap().key = Some(wrapped(1));
+    let key = Need::MasterKey(wrapped(1).master);
+    let reports = reporting(&key, [unable(), unable(), Ability::Able]);
+    assert_eq!(after(&state, &reports), ([1, 1, 2], 1));
+}
+
+#[test]
+fn neither_a_failover_nor_the_balance_gives_work_to_a_node_in_trouble() {
+    let mut reports = reporting(&Need::Store, [Ability::Unproven, Ability::Failing, Ability::Unproven]);
+    assert_eq!(after(&owning([3, 0, 2]), &reports).1, 0);
+    assert_eq!(choose(&owning([1, 0, 2]), &set(), &reports, PATIENCE), Some(NodeId(1)));
+
+    reports.health.get_mut(&NodeId(1)).unwrap().silent_ms = 2000;
+    assert_eq!(after(&owning([2, 0, 2]), &reports).0, [0, 0, 4]);
+}
+
+/// The other nodes, as node 1 sees them.
+fn candidates(reports: &NodeReports) -> BTreeMap<NodeId, Candidate> {
+    let candidate = |abilities: &Abilities| Candidate {
+        abilities: abilities.clone(),
+        reaches_majority: true,
+        ..Candidate::default()
+    };
+    let others = reports.abilities.iter().skip(1);
+    others.map(|(id, abilities)| (*id, candidate(abilities))).collect()
+}
+
+#[test]
+fn a_leader_hands_over_to_a_node_that_reaches_its_copy_and_a_majority() {
+    let mut state = owning([0, 0, 0]);
+    state.copies.insert("vault".to_owned(), Default::default());
+    let copy = Need::Copy("vault".to_owned());
+    let next =
+        |reports: &NodeReports, candidates| successor(&state, NodeId(1), &reports.abilities[&NodeId(1)], &candidates);
+
+    let reports = reporting(&copy, [unable(), unable(), Ability::Able]);
+    assert_eq!(next(&reports, candidates(&reports)), Some(NodeId(3)));
+    let mut cut_off = candidates(&reports);
+    cut_off.get_mut(&NodeId(3)).unwrap().reaches_majority = false;
+    assert_eq!(next(&reports, cut_off), None);
+
+    for abilities in [[unable(), unable(), unable()], [Ability::Able, unable(), Ability::Able]] {
+        let reports = reporting(&copy, abilities);
+        assert_eq!(next(&reports, candidates(&reports)), None);
+    }
+}
+
+#[test]
+fn a_leader_that_is_cut_off_from_the_only_able_node_hands_over_to_one_between() {
+    let state = owning([0, 0, 0]);
+    let reports = reporting(&Need::Store, [unable(), unable(), Ability::Able]);
+    let own = &reports.abilities[&NodeId(1)];
+    let mut reached = candidates(&reports);
+    reached.remove(&NodeId(3));
+    assert_eq!(successor(&state, NodeId(1), own, &reached), None);
+
+    reached.get_mut(&NodeId(2)).unwrap().able_peers.insert(NodeId(3));
+    assert_eq!(successor(&state, NodeId(1), own, &reached), Some(NodeId(2)));
 }

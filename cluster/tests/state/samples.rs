@@ -8,6 +8,7 @@ use headwater_cluster::integrity::{CheckKind, CheckProgress, CheckState, Damage,
 use headwater_cluster::retention::Retention;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, GroomReport, ImageRef, Key, NodeId, Response, RestoreState, State, apply};
+use headwater_model::ability::{Ability, Inability};
 use headwater_model::{
     DataKeyId, DeploymentName, Epoch, Incarnation, KeyRole, MasterKeyId, Optime, Phase, ReplicaSetId, SnapshotId, Ts,
     WrappedKey,
@@ -484,4 +485,12 @@ pub fn full() -> State {
     done(&mut state, &begin_alert("damage:shop/rs0"));
     state.retired.insert("gone/rs1".parse().unwrap(), Incarnation(3));
     state
+}
+
+pub fn unable() -> Ability {
+    Ability::Unable(Inability {
+        lasts_ms: 600_000,
+        reason: "connection refused".to_owned(),
+        fails_probes: true,
+    })
 }

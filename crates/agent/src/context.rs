@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::ability::SourceWatch;
 use crate::access::Access;
 use crate::budget::Budget;
 use crate::scan::plan::DocumentCount;
@@ -54,6 +55,8 @@ pub struct StreamContext {
     pub sends_search_catalog: bool,
     /// What the poll reports.
     pub status: Status,
+    /// Whether this agent can stream the source.
+    pub watch: SourceWatch,
     /// What all streams of the agent share.
     pub budget: Arc<Budget>,
     /// What is left out; `None` if the deployment never had a filter.

@@ -11,12 +11,13 @@
 //!
 //! Begin with [`run`], and then read [`stream`].
 //!
-//! - [`orders`]: which deployments to back up.
+//! - [`orders`]: which deployments to back up. [`ability`]: whether this agent can.
 //! - [`stream`]: one deployment, from connecting until an error ends the stream.
 //! - [`tail`], [`scan`], [`poll`]: the three parts of a stream. [`context`]: what they share.
 //! - [`service_client`]: the calls to the service, over [`http`]. [`source`]: the replica set, through the driver.
 //! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them.
 
+pub mod ability;
 pub mod access;
 mod balancer;
 pub mod budget;
@@ -24,6 +25,7 @@ mod capacity;
 mod comparison;
 pub mod context;
 mod documents;
+mod finder;
 pub mod http;
 pub mod orders;
 pub mod poll;

@@ -12,17 +12,20 @@ use std::time::Duration;
 use futures::FutureExt;
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::DeploymentName;
+use headwater_model::ability::Ability;
 use headwater_mongo::{is_direct, member_uri};
 use headwater_protocol::agent::{
-    ClusterReport, DeploymentOrder, DeploymentProblem, MemberOrder, OrdersRequest, SourceTrial, SourceTried,
-    StreamProblem,
+    ClusterReport, DeploymentOrder, DeploymentProblem, MemberOrder, OrdersRequest, SourceAbility, SourceTrial,
+    SourceTried, StreamProblem,
 };
 use headwater_protocol::error::RequestErrorKind;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::ability::{self, SourceWatch};
 use crate::budget::Budget;
+use crate::finder::SourceFinder;
 use crate::http::Http;
 use crate::service_client::{HttpTransport, InvalidService, Service};
 use crate::settings::AgentSettings;
@@ -173,7 +176,7 @@ impl RunningStream {
 }
 
 /// What is sent with every request for orders: the problems of streams whose replica set is not known yet, the members of
-/// sharded clusters, and the results of trials.
+/// sharded clusters, the results of trials, and which sources this agent can stream.
 #[derive(Clone, Debug, Default)]
 pub struct AgentReports(Arc<Mutex<SharedState>>);
 
@@ -185,6 +188,9 @@ struct SharedState {
     trial_results: BTreeMap<u64, SourceTried>,
     /// These come from the service. They are no part of a [`StreamOrder`], since a changed order restarts its stream.
     seeds: BTreeMap<DeploymentName, MemberOrder>,
+    /// The seeds of the sources that are probed.
+    probed_seeds: BTreeMap<DeploymentName, MemberOrder>,
+    watches: BTreeMap<StreamKey, SourceWatch>,
 }
 
 impl AgentReports {
@@ -207,7 +213,8 @@ impl AgentReports {
 
     /// The connection string of a stream with the members that were last seen, if those are known.
     pub(crate) fn uri_of_seeds(&self, order: &StreamOrder) -> Option<String> {
-        let seeds = self.with_state(|state| state.seeds.get(&order.deployment).cloned())?;
+        let name = &order.deployment;
+        let seeds = self.with_state(|state| state.seeds.get(name).or(state.probed_seeds.get(name)).cloned())?;
         // The hosts of a shard come from its cluster.
         if order.member.is_some() || is_direct(&order.uri) {
             return None;
@@ -219,6 +226,31 @@ impl AgentReports {
     fn forget(&self, order: &StreamOrder) {
         self.set_problem(order, None);
         self.clear_cluster(order);
+        self.watch_of(order).0.lock().work_ended();
+    }
+
+    /// Where the stream and the probes of a replica set record their outcomes.
+    pub(crate) fn watch_of(&self, order: &StreamOrder) -> SourceWatch {
+        self.with_state(|state| state.watches.entry(order.key()).or_default().clone())
+    }
+
+    /// What is known of the sources. A watch that knows nothing is dropped once no stream and no probe has it.
+    fn abilities(&self) -> Vec<SourceAbility> {
+        let mut abilities = Vec::new();
+        self.0.lock().watches.retain(|(deployment, member), watch| {
+            let ability = watch.0.lock().ability();
+            if ability == Ability::Unproven {
+                return Arc::strong_count(&watch.0) > 1;
+            }
+
+            abilities.push(SourceAbility {
+                deployment: deployment.clone(),
+                member: member.clone(),
+                ability,
+            });
+            true
+        });
+        abilities
     }
 
     /// Withdraws the members, if they were found through this order.
@@ -229,8 +261,9 @@ impl AgentReports {
     }
 
     fn problems(&self) -> Vec<DeploymentProblem> {
-        let to_report = |((deployment, _), problem): (&StreamKey, &StreamProblem)| DeploymentProblem {
+        let to_report = |((deployment, member), problem): (&StreamKey, &StreamProblem)| DeploymentProblem {
             deployment: deployment.clone(),
+            member: member.clone(),
             fault: problem.clone(),
         };
         self.with_state(|state| state.problems.iter().map(to_report).collect())
@@ -250,7 +283,7 @@ impl AgentReports {
     }
 }
 
-/// The main loop: sends the reports, and starts and stops streams and trials as the reply says.
+/// The main loop: sends the reports, and starts and stops streams, probes and trials as the reply says.
 async fn follow_orders(
     host: &Host,
     settings: &Arc<AgentSettings>,
@@ -261,6 +294,7 @@ async fn follow_orders(
     let reports = AgentReports::default();
     let mut streams: BTreeMap<StreamKey, RunningStream> = BTreeMap::new();
     let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
+    let mut probes: BTreeMap<StreamKey, (StreamOrder, Task<Infallible>)> = BTreeMap::new();
     let budget = Arc::new(Budget::new(settings));
     let start = |order: StreamOrder| {
         host.spawn_watched(stream::run(
@@ -272,6 +306,12 @@ async fn follow_orders(
             budget.clone(),
             order,
         ))
+    };
+
+    let start_probe = |order: StreamOrder| {
+        let watch = reports.watch_of(&order);
+        let finder = SourceFinder::new(source.clone(), settings.source_timeout, reports.clone(), order);
+        host.spawn(ability::probe_regularly(finder, watch))
     };
 
     let mut is_key_accepted = false;
@@ -298,6 +338,7 @@ async fn follow_orders(
             scope: BTreeSet::new(),
             wait_ms: wait.as_millis() as u64,
             known: known_digest,
+            abilities: reports.abilities(),
         };
 
         match service.orders(&request).await {
@@ -306,6 +347,7 @@ async fn follow_orders(
                 for order in prune_trials(&mut trials, &reports, reply.trials) {
                     trials.insert(order.trial, start_trial(host, settings, source, &reports, order));
                 }
+                apply_probes(&mut probes, &reports, reply.probes, start_probe);
 
                 if known_digest.is_none() || known_digest != reply.digest {
                     known_digest = reply.digest;
@@ -368,14 +410,35 @@ fn apply_orders(
     orders: Vec<DeploymentOrder>,
     start: impl Fn(StreamOrder) -> Task<Infallible>,
 ) {
-    let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
-    reports.with_state(|state| state.seeds = orders.iter().filter_map(seeds).collect());
+    reports.with_state(|state| state.seeds = seeds_of(&orders));
 
     let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
     for order in prune_streams(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
         tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
         let task = start(order.clone());
         streams.insert(order.key(), RunningStream::new(order, task));
+    }
+}
+
+fn seeds_of(orders: &[DeploymentOrder]) -> BTreeMap<DeploymentName, MemberOrder> {
+    let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
+    orders.iter().filter_map(seeds).collect()
+}
+
+/// Makes the running probes those that the orders name. One that has panicked starts again.
+fn apply_probes(
+    probes: &mut BTreeMap<StreamKey, (StreamOrder, Task<Infallible>)>,
+    reports: &AgentReports,
+    orders: Vec<DeploymentOrder>,
+    start: impl Fn(StreamOrder) -> Task<Infallible>,
+) {
+    reports.with_state(|state| state.probed_seeds = seeds_of(&orders));
+
+    let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
+    let wanted: BTreeMap<StreamKey, StreamOrder> = wanted.map(|order| (order.key(), order)).collect();
+    probes.retain(|key, (order, task)| wanted.get(key) == Some(order) && task.now_or_never().is_none());
+    for (key, order) in wanted {
+        probes.entry(key).or_insert_with(|| (order.clone(), start(order)));
     }
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bson::{RawDocumentBuf, rawdoc};
 use futures::FutureExt;
 use headwater_model::{Namespace, limits};
-use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest, ProbeResult};
+use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest, ProbeResult, StreamProblem};
 use tokio::time::Instant;
 
 use crate::comparison::Comparisons;
@@ -48,8 +48,12 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
     let mut was_idle_during_pause = false;
     let mut sessions = BTreeMap::new();
     loop {
-        position::record(ctx).await;
+        let has_answered = position::record(ctx).await;
         let request = report(ctx, comparisons, probe, std::mem::take(&mut sessions));
+        let silence = (!has_answered).then(|| StreamProblem::Unreachable {
+            detail: "its primary does not answer".to_owned(),
+        });
+        ctx.watch.record(silence.as_ref().or(request.fault.as_ref()));
         let asked_at = Instant::now();
 
         // A batch delays its reports, so only that of an idle and healthy stream goes into one.

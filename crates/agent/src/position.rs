@@ -72,14 +72,16 @@ impl PrimaryHeartbeat {
 }
 
 /// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
-pub(crate) async fn record(ctx: &StreamContext) {
+///
+/// Returns whether the primary has answered, or the only server of a direct connection.
+pub(crate) async fn record(ctx: &StreamContext) -> bool {
     // This process may be suspended before it reads the answer, so the answer is dated by its request.
     let began = Instant::now();
     let answer = match timeout(SOURCE_WITHIN, ctx.source.primary_or_only_member()).await {
         found @ Ok(Ok(_)) => found,
         _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
     };
-    let Ok(Ok((member, hello))) = answer else { return };
+    let Ok(Ok((member, hello))) = answer else { return false };
 
     let now_ms = ctx.host.clock.now_ms();
     let is_direct = ctx.source.is_direct();
@@ -114,6 +116,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
     if let Some(at) = hello.majority {
         ctx.status.set_source_position(at);
     }
+    hello.primary || is_direct
 }
 
 /// Finds the position of the newest confirmed write. If the order needs a later one, writes a no-op to reach it.

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use headwater_host::real::Watched;
 use headwater_host::{Backoff, Host};
 use headwater_model::{ReplicaSetId, limits};
@@ -161,6 +163,11 @@ fn answer_timeout(body_bytes: usize, failures: u32) -> Duration {
     (first * (1 << failures.min(5))).min(Duration::from_secs(60))
 }
 
+/// How long the other nodes may take to give orders. With the pause between two requests, that stays below the silence after which
+/// an agent loses its leases.
+const OTHERS_ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+const ORDERS: &str = "/agent/v1/orders";
 const JSON: &str = "application/json";
 const FRAME: &str = "application/octet-stream";
 
@@ -201,9 +208,49 @@ impl Service {
         self.streams.store(streams, Ordering::Relaxed);
     }
 
-    /// `POST /agent/v1/orders`.
+    /// `POST /agent/v1/orders`. A node that is cut off from its cluster still answers, so the others are asked too.
     pub async fn orders(&self, request: &OrdersRequest) -> Result<OrdersReply, RequestError> {
-        self.call(Queue::Orders, "/agent/v1/orders", JSON, json(request)?).await
+        let reply: OrdersReply = self.call(Queue::Orders, ORDERS, JSON, json(request)?).await?;
+        if !reply.is_cut_off {
+            return Ok(reply);
+        }
+
+        let better = tokio::time::timeout(OTHERS_ANSWER_WITHIN, self.orders_of_another_node(request)).await;
+        Ok(better.ok().flatten().unwrap_or(reply))
+    }
+
+    /// The first reply of another node that is not cut off. All further calls go to that node.
+    async fn orders_of_another_node(&self, request: &OrdersRequest) -> Option<OrdersReply> {
+        let without_wait = OrdersRequest {
+            wait_ms: 0,
+            ..request.clone()
+        };
+        let body = json(&without_wait).ok()?;
+        let ask = async |(index, url): (usize, &String)| {
+            let call = Call {
+                url: format!("{url}{ORDERS}"),
+                key: Arc::clone(&self.key.recent()),
+                content: JSON,
+                body: body.clone(),
+            };
+            let (status, answer) = self.transport.post(call).await.ok()?;
+            let reply: OrdersReply = outcome(status, &answer).ok()?.ok()?;
+            (!reply.is_cut_off).then_some((index, reply))
+        };
+
+        let in_use = self.url_index.load(Ordering::Relaxed) % self.urls.len();
+        let mut replies = FuturesUnordered::new();
+        for other in self.urls.iter().enumerate() {
+            if other.0 != in_use {
+                replies.push(ask(other));
+            }
+        }
+        loop {
+            if let Some((index, reply)) = replies.next().await? {
+                self.url_index.store(index, Ordering::Relaxed);
+                return Some(reply);
+            }
+        }
     }
 
     /// `POST …/open`.

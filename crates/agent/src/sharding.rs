@@ -37,10 +37,9 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
 /// Explains a failed connection to a member, whose hosts the user has never typed.
 pub(crate) fn member_error(set: &str, error: SourceError) -> SourceError {
     match error {
-        SourceError::Lost(reason) => SourceError::Lost(format!(
-            "{reason}; the cluster lists these hosts as its member {set}. The agent must reach every shard and config server, so \
-             a private endpoint or load balancer that leads only to a mongos is not enough"
-        )),
+        SourceError::Lost(reason) => {
+            SourceError::Lost(format!("{reason}; the cluster lists these hosts as its member {set}"))
+        }
         SourceError::Login(reason) => SourceError::Login(format!(
             "the cluster's member {set} rejects the login, and each shard needs the user too: {reason}"
         )),

@@ -20,15 +20,17 @@ use headwater_mongo::lookalikes;
 use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, ProbeResult, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
+use crate::ability::SourceWatch;
 use crate::access::{self, Access, Demand};
 use crate::budget::Budget;
 use crate::context::{Status, StreamContext, StreamError};
+use crate::finder::SourceFinder;
 use crate::orders::{AgentReports, StreamOrder};
 use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
-use crate::source::{Connect, Hello, Member, Source, SourceError, outsider};
+use crate::source::{Connect, Hello, Member, Source, outsider};
 use crate::tail::peer_wait::PeerWait;
 use crate::{poll, scan, sharding, tail};
 
@@ -50,15 +52,15 @@ pub async fn run(
     order: StreamOrder,
 ) -> Infallible {
     let mut stream = Stream {
+        finder: SourceFinder::new(connect, settings.source_timeout, reports.clone(), order.clone()),
+        watch: reports.watch_of(&order),
         host,
         settings,
         service,
-        connect,
         reports,
         budget,
         order,
         opened_as: None,
-        prefers_seeds: false,
         rejected_since: None,
         stalls: Stalls::default(),
         peer_wait: PeerWait::default(),
@@ -79,6 +81,7 @@ pub async fn run(
             StreamError::Reopen(reason) => tracing::info!(%deployment, "opening the stream again: {reason}"),
             StreamError::Fault(problem) => {
                 tracing::error!(%deployment, "{problem}");
+                stream.watch.record(Some(&problem));
                 stream.record_rejection(None);
                 stream.report(problem).await;
             }
@@ -111,14 +114,13 @@ struct Stream {
     host: Host,
     settings: Arc<AgentSettings>,
     service: Service,
-    connect: Arc<dyn Connect>,
+    finder: SourceFinder,
+    watch: SourceWatch,
     reports: AgentReports,
     budget: Arc<Budget>,
     order: StreamOrder,
     /// The replica set and incarnation for which problems are reported, once the stream was opened.
     opened_as: Option<(ReplicaSetId, Incarnation)>,
-    /// Whether the source was last found by its seeds (its last known members), and not by the connection string.
-    prefers_seeds: bool,
     /// Since when the service rejects every attempt to open the stream.
     rejected_since: Option<tokio::time::Instant>,
     /// This and `peer_wait` belong to the scan and the tail. They are kept here so that they outlast a round.
@@ -129,16 +131,7 @@ struct Stream {
 impl Stream {
     /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
     async fn open_stream(&mut self) -> Result<(), StreamError> {
-        let (source, node, hello) = match self.find_source().await {
-            Ok(found) => found,
-            Err(error) => {
-                if let Some(member) = &self.order.member {
-                    return Err(sharding::member_error(member, error).into());
-                }
-                let timeout = self.settings.source_timeout;
-                return Err(outsider::explain(error, &*self.connect, &self.order.uri, timeout).await);
-            }
-        };
+        let (source, node, hello) = self.finder.find().await?;
 
         // What is wrong with a server that rejects this command shows in the following ones.
         let build = node
@@ -195,55 +188,12 @@ impl Stream {
                 request.oplog_last,
                 heard_at,
             ),
+            watch: self.watch.clone(),
             budget: self.budget.clone(),
             filter: reply.filter.clone(),
             access,
         };
         run_parts(Arc::new(ctx), reply).await
-    }
-
-    /// Connects by the connection string. If that leads to no member any more, the members that were last seen are tried.
-    async fn find_source(&mut self) -> Result<(Source, Member, Hello), SourceError> {
-        let connect = self.connect.clone();
-        let timeout = self.settings.source_timeout;
-        let connect_to = async |uri: &str| {
-            let source = Source::connect(&*connect, uri, timeout).await?;
-            let (node, hello) = source.reader().await?;
-            Ok((source, node, hello))
-        };
-
-        let seeds = self.reports.uri_of_seeds(&self.order);
-        let prefers_seeds = std::mem::take(&mut self.prefers_seeds);
-        if prefers_seeds
-            && let Some(seeds) = &seeds
-            && let Ok(found) = connect_to(seeds).await
-        {
-            self.prefers_seeds = true;
-            return Ok(found);
-        }
-
-        let by_uri = connect_to(&self.order.uri).await;
-        let is_lost = match &by_uri {
-            Ok((_, _, hello)) => {
-                let is_data_member = hello.set.is_some() && (hello.primary || hello.secondary);
-                !hello.router && !is_data_member
-            }
-            Err(error) => matches!(error, SourceError::Lost(_)),
-        };
-        if is_lost
-            && let Some(seeds) = seeds
-            && let Ok(found) = connect_to(&seeds).await
-        {
-            tracing::warn!(
-                deployment = %self.order.deployment,
-                "the connection string leads to no member, so those that were last seen are read: update it with \
-                 `headwater deployment update {} --uri URI`",
-                self.order.deployment
-            );
-            self.prefers_seeds = true;
-            return Ok(found);
-        }
-        by_uri
     }
 
     /// The name under which the service stores the replica set.
@@ -320,6 +270,7 @@ impl Stream {
             let report = sharding::read_topology(source, &self.order.deployment).await?;
             self.reports.set_problem(&self.order, None);
             self.reports.set_cluster(report);
+            self.watch.record(None);
             tokio::time::sleep(sharding::CHECK_INTERVAL).await;
         }
     }

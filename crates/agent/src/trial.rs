@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use headwater_model::Optime;
-use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
+use headwater_protocol::agent::{EVERY_MEMBER_NEEDED, SourceTrial, SourceTried, StreamProblem};
 
 use crate::access::{self, Access, Demand};
 use crate::context::StreamError;
 use crate::sharding;
-use crate::source::{Connect, Source, machines, outsider};
+use crate::source::{Connect, Source, SourceError, machines, outsider};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
@@ -67,7 +67,10 @@ async fn inspect_source(
         let checks = stored.map(|(member, after)| async move {
             let uri = headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts);
             let source = Source::connect(connect, &uri, timeout).await;
-            let source = source.map_err(|error| sharding::member_error(&member.set, error))?;
+            let source = source.map_err(|error| match sharding::member_error(&member.set, error) {
+                SourceError::Lost(reason) => SourceError::Lost(format!("{reason}. {EVERY_MEMBER_NEEDED}")),
+                other => other,
+            })?;
             require_id(&source, order.member_ids.get(&member.set)).await?;
             require_entry(&source, after).await
         });

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use crate::orders::Orders;
+use crate::orders::{self, Orders};
 use crate::router::{LONG, Router, SHORT};
 use crate::source_guard;
 
@@ -53,6 +53,7 @@ impl Ingest {
         request.clusters.retain(|report| unfiltered.covers(&report.deployment));
         request.faults.retain(|fault| unfiltered.covers(&fault.deployment));
         request.tried.retain(|tried| unfiltered.covers(&tried.deployment));
+        request.abilities.retain(|source| unfiltered.covers(&source.deployment));
         self.agents.record(request.clone()).await;
 
         let mut states = self.ctx.control.watch();
@@ -76,13 +77,17 @@ impl Ingest {
         // of another one, or its key may have been replaced by one with a smaller scope.
         reply.deployments.retain(|order| request.covers(&order.deployment));
         reply.trials.retain(|order| request.covers(&order.deployment));
+        reply.probes.retain(|order| request.covers(&order.deployment));
         Ok(reply)
     }
 
     async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, RequestError> {
         match self.router.try_call_leader(PeerRequest::Orders(request.clone())).await {
             // Without a leader the agents go on as they are.
-            Err(error) if error.kind == RequestErrorKind::Unavailable => Ok(self.local_orders(request)),
+            Err(error) if error.kind == RequestErrorKind::Unavailable => Ok(OrdersReply {
+                is_cut_off: true,
+                ..self.local_orders(request)
+            }),
             answer => answer,
         }
     }
@@ -99,8 +104,11 @@ impl Ingest {
     fn local_orders(&self, request: &OrdersRequest) -> OrdersReply {
         let state = self.ctx.control.state();
         let trials = self.agents.known().trials_of(&state, &request.agent);
+        let troubled = self.agents.known().to_probe(&state, &request.agent);
+        let probes = troubled.iter().filter_map(|name| orders::order_for(&state, name));
         OrdersReply {
             trials,
+            probes: probes.collect(),
             ..self.orders.lock().reply(state, request)
         }
     }
@@ -205,8 +213,7 @@ impl Ingest {
         let known_version = state.replica_sets.get(set).map(|record| &record.source_version);
         // A source can be upgraded in place. For a replica set that is known, the command changes only the version.
         if known_version != Some(&request.server_version) {
-            let node_health = self.peers.health();
-            let node = placement::choose(&state, &node_health, self.ctx.tuning.node_timeouts);
+            let node = placement::choose(&state, set, &self.peers.reports(), self.ctx.tuning.node_timeouts);
             let command = Command::RegisterReplicaSet {
                 set: set.clone(),
                 node: node.unwrap_or(self.ctx.node),

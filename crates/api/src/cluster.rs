@@ -8,14 +8,15 @@ use headwater_actors::leader::Leadership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::membership::Member;
 use headwater_actors::tree::ActorSlot;
-use headwater_cluster::{Command, Level, NodeId, levels};
+use headwater_cluster::{Command, Level, NodeId, State, levels};
 use headwater_model::DeploymentName;
+use headwater_model::ability::Need;
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::actors::NodeActors;
-use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
+use headwater_protocol::admin::{ClusterView, InabilityView, NodeView, UpgradeView};
 use headwater_protocol::agent::Accepted;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
@@ -43,6 +44,49 @@ impl Cluster {
                 outcome => return outcome.map(|_| self.cluster()),
             }
         }
+    }
+
+    /// The nodes as this one sees them, with the agents that the leader knows to be unable.
+    pub async fn cluster_with_agents(&self) -> ClusterView {
+        // Without a leader, or with one of an earlier release, the rest is still of use.
+        let agents: Vec<InabilityView> = match self.peers.reached_leader() {
+            Some(_) => self
+                .router
+                .try_call_leader(PeerRequest::UnableAgents)
+                .await
+                .unwrap_or_default(),
+            None => Vec::new(),
+        };
+
+        let mut view = self.cluster();
+        view.unable.extend(agents);
+        view
+    }
+
+    fn unable_nodes(&self, state: &State) -> Vec<InabilityView> {
+        let mut views = Vec::new();
+        for (node, abilities) in self.peers.abilities() {
+            for (need, ability) in &abilities {
+                let Some(inability) = ability.inability() else { continue };
+                let restore = match need {
+                    Need::Target(id) => match state.restores.get(id) {
+                        Some(restore) => Some(restore),
+                        None => continue,
+                    },
+                    _ => None,
+                };
+
+                views.push(InabilityView {
+                    node: Some(node.0),
+                    process: format!("node {node}"),
+                    deployment: restore.map(|restore| restore.replica_set.deployment().clone()),
+                    need: need.to_string(),
+                    lasts_seconds: inability.lasts_ms / 1000,
+                    reason: inability.reason.clone(),
+                });
+            }
+        }
+        views
     }
 
     /// The nodes, as this one sees them.
@@ -98,6 +142,7 @@ impl Cluster {
                     .map(|id| id.0)
                     .collect(),
             }),
+            unable: self.unable_nodes(&state),
         }
     }
 

@@ -40,6 +40,7 @@ mod status;
 mod survey;
 mod trash;
 mod undo;
+mod unopened;
 mod warnings;
 
 use std::sync::{Arc, Weak};

@@ -116,7 +116,7 @@ impl Cluster {
 
         if id == self.ctx.node {
             // A leader without a vote would get no more log entries.
-            control.step_down().await;
+            control.step_down(None).await;
         }
         if id == self.ctx.node || !control.is_leader() {
             let message = "this node is not the leader; try again";
@@ -152,9 +152,9 @@ impl Cluster {
         }
 
         // Plan the placement as if this node were gone.
-        let mut node_health = self.peers.health();
-        node_health.remove(&self.ctx.node);
-        for command in placement::plan(&state, &node_health, self.ctx.tuning.node_timeouts) {
+        let mut nodes = self.peers.reports();
+        nodes.health.remove(&self.ctx.node);
+        for command in placement::plan(&state, &nodes, self.ctx.tuning.node_timeouts) {
             if let Command::Assign { set, .. } = &command
                 && state
                     .replica_sets

@@ -41,6 +41,8 @@ impl Orders {
             },
             trials: Vec::new(),
             digest,
+            probes: Vec::new(),
+            is_cut_off: false,
         }
     }
 
@@ -63,15 +65,20 @@ fn digest(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
-fn build_order(state: &State, name: &DeploymentName) -> Option<LeasedOrder> {
+/// The order for a deployment, if it is active.
+pub(crate) fn order_for(state: &State, name: &DeploymentName) -> Option<DeploymentOrder> {
     let deployment = state.deployments.get(name).filter(|deployment| deployment.active)?;
-    let order = DeploymentOrder {
+    Some(DeploymentOrder {
         deployment: name.clone(),
         uri: deployment.uri.clone(),
         members: sharding::orders(deployment),
         stored_as: deployment.stored_as.clone(),
         seeds: seeds(state, name, deployment),
-    };
+    })
+}
+
+fn build_order(state: &State, name: &DeploymentName) -> Option<LeasedOrder> {
+    let order = order_for(state, name)?;
     Some(LeasedOrder {
         agent: state.leases.get(name)?.agent.clone(),
         digest: digest(&order),

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_cluster::NodeId;
-use headwater_model::ReplicaSetId;
+use headwater_model::{Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_peers::rpc;
@@ -27,6 +27,8 @@ pub(crate) const LONG: Duration = Duration::from_secs(45);
 pub(crate) const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a user's request waits for a new leader or owner. A failover takes about three seconds.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(10);
+/// An owner that has been silent for so long has not failed over, so it answers the leader, and only this node is cut off from it.
+const DETOUR_AFTER_MS: u64 = 5_000;
 /// The pause before the leader or an owner is asked again, while there is none.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
@@ -96,15 +98,52 @@ impl Router {
 
         let mut changes = control.watch();
         let moved = changes.wait_for(|state| state.replica_sets.get(set).is_none_or(|record| record.epoch != epoch));
-        let transport = control.transport();
         tokio::select! {
             biased;
-            answer = rpc::ask(transport.as_ref(), owner, &request, &frame, timeout) => answer,
+            answer = self.call_remote_owner(set, owner, request, &frame, timeout) => answer,
             _ = moved => {
                 let message = format!("{set} moved from node {owner} to another node; try again");
                 Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
         }
+    }
+
+    /// Calls the owner directly, or through the leader. The leader reaches every owner, or else it moves the replica set.
+    async fn call_remote_owner<T: DeserializeOwned>(
+        &self,
+        set: &ReplicaSetId,
+        owner: NodeId,
+        request: PeerRequest,
+        frame: &[u8],
+        timeout: Duration,
+    ) -> Result<T, RequestError> {
+        let is_cut_off = self.peers.heartbeats().of(owner).silent_ms >= DETOUR_AFTER_MS;
+        let leader = if is_cut_off { self.peers.reached_leader() } else { None };
+        let can_forward =
+            |leader: &NodeId| *leader != self.ctx.node && self.peers.supports(*leader, Feature::Forwarding);
+
+        let transport = self.ctx.control.transport();
+        match leader.filter(can_forward) {
+            Some(leader) => {
+                let request = PeerRequest::Forward(set.clone(), Box::new(request));
+                rpc::ask(transport.as_ref(), leader, &request, frame, timeout).await
+            }
+            None => rpc::ask(transport.as_ref(), owner, &request, frame, timeout).await,
+        }
+    }
+
+    /// Answers [`PeerRequest::Forward`]. Only the leader does, so that a request never goes in a circle.
+    pub async fn forward(
+        &self,
+        set: &ReplicaSetId,
+        request: PeerRequest,
+        frame: Bytes,
+    ) -> Result<serde_json::Value, RequestError> {
+        if !self.ctx.control.is_leader() {
+            return Err(no_leader_error());
+        }
+        tracing::trace!(target: "mark", "ability: the leader forwarded a request to an owner");
+        self.call_owner(set, request, frame, LONG).await
     }
 
     /// Sends a request to the leader, which may be this node.

@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use headwater_actors::node::Node;
-use headwater_backup::replica_set::health;
 use headwater_host::Serve;
 use headwater_peers::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
 use headwater_peers::shared_settings::SharedSettings;
@@ -13,7 +12,7 @@ use headwater_protocol::agent::Accepted;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::Serialize;
 
-use crate::Api;
+use crate::{Api, unopened};
 
 /// Serves the requests of other nodes: those of Raft, and each [`PeerRequest`].
 pub(crate) struct Server {
@@ -118,15 +117,11 @@ impl Server {
             PeerRequest::Actors(only) => encode(self.node.tree.views(only.as_ref())),
             PeerRequest::Identify => encode((ctx.node, &ctx.tuning.address)),
             PeerRequest::Clock => encode(ctx.now_ms()),
+            PeerRequest::Forward(set, request) => encode(api.cluster.router.forward(&set, *request, frame).await?),
             PeerRequest::Orders(request) => encode(api.ingest.orders_here(request).await),
             PeerRequest::Faults => encode(agents.known().deployment_problems(&ctx.control.state())),
-            PeerRequest::Unopened => {
-                let views = agents
-                    .unopened()
-                    .into_iter()
-                    .map(|(name, found)| (name, health::views(found, ctx.now_ms())));
-                encode(views.collect::<Vec<_>>())
-            }
+            PeerRequest::Unopened => encode(unopened::views(agents.unopened(), ctx.now_ms())),
+            PeerRequest::UnableAgents => encode(agents.known().unable(&ctx.control.state())),
             PeerRequest::Join(token, address) => encode(api.cluster.admit_node(token, address, &frame).await?),
             PeerRequest::Enter(id) => encode(api.cluster.grant_vote(id).await?),
             PeerRequest::Expel(id) => encode(api.cluster.remove_member(id).await?),

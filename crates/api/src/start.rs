@@ -125,7 +125,7 @@ pub async fn start(
         env.host.blocking(move || std::fs::remove_dir_all(leftovers).ok()).await;
     }
 
-    let separate_stores = env.stores.separate_stores().cloned().collect();
+    let stores = env.stores.stores.iter().map(|(_, objects)| objects.clone()).collect();
     let tuning = Tuning {
         scratch: env.scratch,
         cluster: identity.cluster.clone(),
@@ -140,7 +140,7 @@ pub async fn start(
     let status = server.api.status.clone();
     let duties = Duties {
         addresses: env.network.addresses().clone(),
-        separate_stores,
+        stores,
         tls: env.tls,
         sources: server.api.restores.clone(),
         admit_keys: Arc::new(move || {
@@ -316,6 +316,7 @@ fn copy_target(copy: &CopySettings) -> CopyTarget {
         retention: copy.retention.applied_to(Retention::default()),
         interval: Duration::from_secs(copy.interval_seconds),
         store: Arc::default(),
+        health: Arc::default(),
     }
 }
 

@@ -23,7 +23,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::batching;
 use headwater_backup::replica_set::health::{self, HealthInputs};
 use headwater_backup::replica_set::live_status::{AgentReport, Uncovered};
-use headwater_cluster::alerts::{self, AlertInputs, AlertKind, Problem, ReplicaSetHealth};
+use headwater_cluster::alerts::{self, AlertInputs, AlertKind, Problem, Progress, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
@@ -32,9 +32,7 @@ use headwater_node::probed_store;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
 use headwater_point::plan::ContiguousRange;
-use headwater_protocol::admin::{
-    AgentView, DeploymentStatus, Health, Phase, ProblemView, ReplicaSetStatus, Status, StoreView,
-};
+use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, StoreView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::locks::LocksView;
 use headwater_restorer::oplog_range;
@@ -43,6 +41,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::checkpoints;
 use crate::status::{StatusViews, restorable};
+use crate::unopened::{self, Unopened};
 
 /// How long the owner of a replica set may take to report its state.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,24 +53,24 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The status of one replica set in a survey.
 struct SetReport {
     status: ReplicaSetStatus,
-    /// `false` if the owner did not answer, so that the status has only what the control state and the store show.
-    is_from_owner: bool,
+    /// Why the owner did not answer. The status then has only what the control state and the store show.
+    unanswered: Option<String>,
 }
 
 /// The result of a survey.
 pub(crate) struct Survey {
     sets: BTreeMap<ReplicaSetId, SetReport>,
-    /// Why agents cannot open a stream, for the deployments that the leader can judge.
+    /// Why agents cannot open a stream, for the deployments that the leader can judge. The problems of known replica sets are in `sets`.
     unopened: BTreeMap<DeploymentName, Vec<Problem>>,
-    /// Why the state of a replica set is not known, if there is one.
-    last_error: Option<RequestError>,
+    /// The replica sets whose state is not known, each with the reason.
+    errors: BTreeMap<ReplicaSetId, RequestError>,
 }
 
 impl Survey {
     /// The survey, or an error if any replica set is missing in it.
-    pub fn require_complete(self) -> Result<Survey, RequestError> {
-        match self.last_error {
-            Some(error) => Err(error),
+    pub fn require_complete(mut self) -> Result<Survey, RequestError> {
+        match self.errors.pop_last() {
+            Some((_, error)) => Err(error),
             None => Ok(self),
         }
     }
@@ -86,7 +85,14 @@ impl Survey {
 
     /// The facts from which alerts are made.
     pub fn alert_inputs(&self, views: &StatusViews) -> AlertInputs {
-        let answered = self.sets.iter().filter(|(_, report)| report.is_from_owner);
+        let answered = self.sets.iter().filter(|(_, report)| report.unanswered.is_none());
+        let reports = self.sets.iter();
+        let silent = reports.filter_map(|(set, report)| Some((set.clone(), report.unanswered.clone()?)));
+        let failed = self
+            .errors
+            .iter()
+            .map(|(set, error)| (set.clone(), error.message.clone()));
+
         let now_ms = views.ctx.now_ms();
         let health_of = |status: &ReplicaSetStatus| ReplicaSetHealth {
             tip_s: status.tip.map(|at| at.t),
@@ -95,6 +101,7 @@ impl Survey {
             } else {
                 None
             },
+            progress: progress(status),
             problems: health::problems(&status.troubles, now_ms),
             clocks: status
                 .clocks
@@ -107,8 +114,11 @@ impl Survey {
             sets: answered
                 .map(|(set, report)| (set.clone(), health_of(&report.status)))
                 .collect(),
+            unanswered: silent.chain(failed).collect(),
+            standstills: None,
             unreached: self.unopened.clone(),
             nodes: views.peers.health(),
+            abilities: views.peers.abilities(),
             directories: views.peers.directories(),
             failing: views.peers.failing(),
             stores: probed_store::safeties(&views.ctx),
@@ -137,18 +147,38 @@ impl Survey {
             }
         }
 
-        let is_unseen = |set: &ReplicaSetId| is_current_member(set) && !self.sets.contains_key(set);
-        if let Some(error) = &self.last_error
-            && state.sets_of(name).any(is_unseen)
-        {
+        let mut unseen = self.errors.range(ReplicaSetId::all_of(name));
+        if let Some((_, error)) = unseen.find(|(set, _)| is_current_member(set)) {
             problems.push(Problem::hindered(now_ms, error.message.clone()));
         }
         if state.deployments.get(name).is_some_and(|deployment| !deployment.active) {
             problems.push(alerts::stopped(state, name));
-        } else if sets.is_empty() {
+        } else {
             problems.extend(self.unopened.get(name).into_iter().flatten().cloned());
+            problems.extend(alerts::stall(state, name.as_str()));
         }
         health::of(problems, is_complete, now_ms)
+    }
+}
+
+/// What shows whether a backup advances.
+fn progress(status: &ReplicaSetStatus) -> Progress {
+    if status.phase == Phase::Complete {
+        return match status.tip {
+            Some(_) if status.lag_seconds == Some(0) => Progress::Content,
+            Some(tip) => Progress::Stored(status.incarnation, tip.into()),
+            None => Progress::Unknown,
+        };
+    }
+
+    let scanned = status.scan.map(|scan| scan.documents + scan.bytes);
+    match (status.phase, status.sync_activity) {
+        // The daemon works on slices as they arrive, but only the scan brings this phase to its end.
+        (Phase::Starting | Phase::Transferring, _) => Progress::Syncing(status.phase, scanned.unwrap_or(0)),
+        (phase, Some(activity)) => Progress::Syncing(phase, activity),
+        // An owner that has the replica set open knows its size, so this one is older than release 0.6.0.
+        (_, None) if status.storage.is_some() => Progress::Content,
+        (_, None) => Progress::Unknown,
     }
 }
 
@@ -185,32 +215,28 @@ impl StatusViews {
     /// Collects the state of all deployments, or of one.
     pub(crate) async fn survey(&self, state: &State, only: Option<&DeploymentName>) -> Survey {
         let now_ms = self.ctx.now_ms();
-        let unopened: Result<Vec<(DeploymentName, Vec<ProblemView>)>, RequestError> =
-            self.router.try_call_leader(PeerRequest::Unopened).await;
-        let unopened: BTreeMap<DeploymentName, Vec<Problem>> = match unopened {
-            Ok(reported) => reported
-                .into_iter()
-                .map(|(name, troubles)| (name, health::problems(&troubles, now_ms)))
-                .collect(),
+        let unopened = match self.router.try_call_leader(PeerRequest::Unopened).await {
+            Ok(views) => unopened::problems(views, now_ms),
             Err(_) => self.agents.unopened(),
         };
+        let unopened = Unopened::sort(state, unopened);
 
         let wanted = state.replica_sets.keys();
         let wanted = wanted.filter(|set| only.is_none_or(|name| set.deployment() == name));
         let requests = wanted.map(|set| async move { (set.clone(), self.replica_set_status(state, set).await) });
         let mut sets = BTreeMap::new();
-        let mut last_error = None;
+        let mut errors = BTreeMap::new();
         for (set, answer) in join_all(requests).await {
             let mut report = match answer {
                 Ok(found) => found,
                 // The replica set was removed meanwhile.
                 Err(error) if error.kind == RequestErrorKind::NotFound => continue,
                 Err(error) => {
-                    last_error = Some(error);
+                    errors.insert(set, error);
                     continue;
                 }
             };
-            if let Some(reported) = unopened.get(set.deployment()) {
+            if let Some(reported) = unopened.of_sets.get(&set) {
                 add_agent_problem(&mut report.status, reported, now_ms);
             }
             sets.insert(set, report);
@@ -218,8 +244,8 @@ impl StatusViews {
 
         Survey {
             sets,
-            unopened,
-            last_error,
+            unopened: unopened.of_deployments,
+            errors,
         }
     }
 
@@ -325,15 +351,15 @@ impl StatusViews {
                 let mut problems = alerts::open_problems(state, &id.to_string());
                 problems.push(Problem::hindered(self.ctx.now_ms(), error.message.clone()));
                 let mut status = self.unopened_status(state, id, record, oplog_range, problems);
-                status.problem.get_or_insert(error.message);
+                status.problem.get_or_insert(error.message.clone());
                 Ok(SetReport {
                     status,
-                    is_from_owner: false,
+                    unanswered: Some(error.message),
                 })
             }
             answer => Ok(SetReport {
                 status: answer?,
-                is_from_owner: true,
+                unanswered: None,
             }),
         }
     }
@@ -356,7 +382,7 @@ impl StatusViews {
         }
     }
 
-    /// The conditions that hold even if no task works on the backup: stopped, damage, and a disagreement with a store.
+    /// The conditions that hold even if no task works on the backup: stopped, stalled, damage, and a disagreement with a store.
     fn permanent_problems(&self, state: &State, id: &ReplicaSetId) -> Vec<Problem> {
         let has_left = member_of(state, id).is_some_and(|member| member.removed);
         let is_stopped = state
@@ -375,6 +401,7 @@ impl StatusViews {
         let disagreements = history::problems(state);
         stopped
             .into_iter()
+            .chain(alerts::stall(state, &id.to_string()))
             .chain(alerts::damage(state, id))
             .chain(disagreements)
             .collect()
@@ -406,6 +433,7 @@ impl StatusViews {
             restorable: ranges.last().copied(),
             last_snapshot: None,
             scan: None,
+            sync_activity: None,
             problem: record.problem.clone(),
             state: None,
             troubles: Vec::new(),
@@ -452,7 +480,7 @@ impl StatusViews {
         for _ in 0..OPENING_WAIT_SECONDS {
             match timeout(Duration::from_secs(1), &mut opened).await {
                 Ok(Ok(status)) => return Ok(status),
-                Ok(Err(error)) => return without_store().ok_or(error),
+                Ok(Err(error)) => return without_store().or_else(|| self.failed_status(id, &error)).ok_or(error),
                 Err(_) => {}
             }
             if let Some(status) = without_store() {
@@ -462,6 +490,20 @@ impl StatusViews {
 
         let message = format!("{id} is still being opened, since its store is large or slow");
         Err(RequestError::new(RequestErrorKind::Unavailable, message))
+    }
+
+    /// The status of a replica set that this node owns and fails to open, as without its master key.
+    fn failed_status(&self, id: &ReplicaSetId, error: &RequestError) -> Option<ReplicaSetStatus> {
+        let state = self.ctx.control.state();
+        let record = state.replica_sets.get(id)?;
+        let failing_for = self.ownership.unopened_for(id, record.epoch)?;
+
+        let since_ms = self.ctx.now_ms() - failing_for.as_millis() as i64;
+        let reason = format!("node {} cannot open the backup: {}", self.ctx.node, error.message);
+        let problems = vec![Problem::hindered(since_ms, reason.clone())];
+        let mut status = self.unopened_status(&state, id, record, None, problems);
+        status.problem.get_or_insert(reason);
+        Some(status)
     }
 
     /// The problems of the store. If it has none, a missing oplog after the initial sync is one.
@@ -552,6 +594,7 @@ impl StatusViews {
             applied: applied.map(|a| a.ts.into()),
             lag_seconds: inputs.lag_s(),
             scan: report.scan,
+            sync_activity: (record.phase != Phase::Complete).then(|| set.sync_activity(record.incarnation)),
             problem: record.problem.clone().or(worst_obstacle).or(actor_problem),
             state: Some(health.state),
             troubles: health.troubles,

@@ -218,6 +218,13 @@ impl ReplicaSetContext {
         })
     }
 
+    /// A number that changes while the head of an initial sync is built, brought up to date or validated.
+    pub fn sync_activity(&self, incarnation: Incarnation) -> u64 {
+        let stats = self.repository.blocks().stats();
+        let applied = self.live_status.applied(incarnation).unwrap_or_default();
+        stats.blocks_put + stats.blocks_read + u64::from(applied.ts.seconds())
+    }
+
     /// Records that an image is about to be written.
     pub fn image_started(&self, incarnation: Incarnation, name: &str) {
         let mut written = self.written_images.lock();

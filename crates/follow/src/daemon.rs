@@ -3,6 +3,7 @@
 //! - [`orders`] starts and resumes a follower, and [`promotions`] orders its end.
 //! - `actor` takes the steps. `goal` chooses their points in time, and `setback` decides what follows an error.
 //! - `guard` keeps a follower away from protected sources.
+//! - [`target_probe`] shows whether a daemon reaches the target, also of a plain restore.
 //! - `reporter` writes to the control state, and [`view`] shows that to users.
 
 mod actor;
@@ -12,6 +13,7 @@ pub mod orders;
 pub mod promotions;
 mod reporter;
 mod setback;
+pub mod target_probe;
 pub mod view;
 
 use async_trait::async_trait;

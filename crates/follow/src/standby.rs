@@ -71,6 +71,14 @@ impl Standby {
         Ok(Standby { target, about, marks })
     }
 
+    /// A connection that is only read, and that fails within seconds if the target does not answer.
+    pub(crate) async fn inspect(host: &Host, deployment: &DeploymentName, uri: &str) -> Result<Standby, FollowError> {
+        let marks = Namespace::new(Namespace::FOLLOWER_DATABASE, deployment.as_str());
+        let target = Target::connect_to_inspect(deployment, uri).await?.on(host);
+        let about = target.about().await?;
+        Ok(Standby { target, about, marks })
+    }
+
     /// The connection, for finding out which server it reaches.
     pub fn target(&self) -> &Target {
         &self.target

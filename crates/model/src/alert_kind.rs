@@ -123,12 +123,16 @@ kinds! {
         "the head is too far behind the oplog received";
     BackupProblem = "backup_problem", Error, Deployment, Deployment,
         "a backup cannot continue without intervention";
+    Stalled = "stalled", Error, Deployment, Nodes,
+        "a backup does not advance, and no other alert says why";
     SnapshotLate = "snapshot_late", Warning, Deployment, Snapshots,
         "no snapshot was completed for twice the interval";
     AgentDown = "agent_down", Error, Deployment, Agents,
         "no agent of a deployment is reporting";
     NodeDown = "node_down", Error, Cluster, Nodes,
         "a node of the cluster does not answer";
+    NodeUnable = "node_unable", Warning, Cluster, Nodes,
+        "a daemon lacks the store, a master key or a second copy, which another one has";
     Damage = "damage", Critical, Deployment, Checks,
         "stored data is damaged";
     HistoryDiffers = "history_differs", Critical, Cluster, Stores,
@@ -168,7 +172,7 @@ kinds! {
     AccountsUnreadable = "accounts_unreadable", Warning, Deployment, InText,
         "the agent may no longer read the users and roles that earlier snapshots have";
     NoLeader = "no_leader", Error, Cluster, InText,
-        "a daemon finds no leader";
+        "a daemon finds no leader that checks the backups";
     Test = "test", Info, Cluster, InText,
         "a user tests the channels";
 }

@@ -150,6 +150,10 @@ features! {
         SkippedCollections: "A restore can bring only accounts and settings.",
         Followers: "A restore can follow the backup, until a user promotes its target.",
     }
+    SIXTH {
+        AlertChecks: "A daemon reports when it last checked the alerts.",
+        Forwarding: "The leader passes a request on to an owner that the caller does not reach.",
+    }
 }
 
 #[cfg(test)]

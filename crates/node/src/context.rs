@@ -14,6 +14,7 @@ use headwater_store::objects::Objects;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::channels::ChannelHealth;
 use crate::eras::Eras;
 use crate::error::not_found;
 use crate::metrics::TimedObjects;
@@ -36,6 +37,8 @@ pub struct NodeContext {
     pub private_objects: Option<MemoryObjects>,
     /// Whether the store answers and has space, judging by this node's requests.
     pub store_health: Arc<StoreHealth>,
+    /// Whether the alert channels take this node's notifications.
+    pub channel_health: ChannelHealth,
     /// The number of this node.
     pub node: NodeId,
     /// Settings.
@@ -57,8 +60,13 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
-    /// The context of a node that has just started. Its requests to the store are measured.
-    pub fn new(host: Host, control: Control, inner: Arc<dyn Objects>, tuning: Tuning) -> NodeContext {
+    /// The context of a node that has just started. Its requests to the store and its notifications are watched.
+    pub fn new(host: Host, control: Control, inner: Arc<dyn Objects>, mut tuning: Tuning) -> NodeContext {
+        let channel_health = ChannelHealth::default();
+        for channel in &mut tuning.channels.all {
+            *channel = channel_health.watch(channel.clone());
+        }
+
         let metrics = tuning.metrics.clone();
         let health = Arc::<StoreHealth>::default();
         let objects = Arc::new(TimedObjects { inner, metrics });
@@ -67,6 +75,7 @@ impl NodeContext {
             node: control.node(),
             control,
             store_health: health.clone(),
+            channel_health,
             objects: Arc::new(Monitored { objects, health }),
             block_caches: MemoryPool::new(tuning.pool_bytes(tuning.block_cache_bytes, limits::BLOCK_CACHE_BYTES)),
             memtables: MemoryPool::new(tuning.pool_bytes(tuning.memtable_bytes, limits::MEMTABLE_BUDGET_BYTES)),

@@ -8,6 +8,7 @@ use headwater_cluster::Retention;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::{Access, StoreUris, open};
+use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::{Objects, StoreError};
 use tokio::sync::OnceCell;
 
@@ -24,6 +25,8 @@ pub struct CopyTarget {
     pub interval: Duration,
     /// The store. It is opened at its first use, so that a lost copy keeps no daemon from starting.
     pub store: Arc<OnceCell<Arc<dyn Objects>>>,
+    /// What the requests of this process to it have shown.
+    pub health: Arc<StoreHealth>,
 }
 
 impl CopyTarget {
@@ -34,7 +37,9 @@ impl CopyTarget {
             let opened = open(&uris, Access::Write, host).await?;
             Ok(opened.objects)
         };
-        self.store.get_or_try_init(open_store).await.cloned()
+        let objects = self.store.get_or_try_init(open_store).await?.clone();
+        let health = self.health.clone();
+        Ok(Arc::new(Monitored { objects, health }))
     }
 }
 

@@ -6,7 +6,7 @@
 //! - [`submit`] changes the control state.
 //! - [`encryption`] opens the store for a deployment; [`readers`] and [`eras`] cache what was read there, and [`eraser`] deletes it.
 //! - [`history`] proves that control state and store belong together; [`store_problems`] and [`needs`] say what the store is fit for.
-//! - [`probed_store`] knows whether each store and copy keeps its promises.
+//! - [`probed_store`] knows whether each store and copy keeps its promises, and [`reach`] whether this daemon gets there.
 //! - [`read_damage`] takes the damage that readers meet to the checks.
 //! - [`work`] and [`error`]: how work proceeds in steps, and what a failure means for it.
 
@@ -22,6 +22,7 @@ pub mod machine;
 pub mod metrics;
 pub mod needs;
 pub mod probed_store;
+pub mod reach;
 pub mod read_damage;
 pub mod readers;
 pub mod scratch_space;

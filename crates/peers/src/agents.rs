@@ -11,7 +11,8 @@ use headwater_cluster::State;
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
 use headwater_model::{BackupState, DeploymentName, eviction};
-use headwater_protocol::agent::{DeploymentProblem, OrdersRequest, SourceTrial};
+use headwater_protocol::admin::InabilityView;
+use headwater_protocol::agent::{DeploymentProblem, EVERY_MEMBER_NEEDED, OrdersRequest, SourceTrial, StreamProblem};
 use tokio::time::Instant;
 
 use crate::sharding;
@@ -21,6 +22,28 @@ const TAKEN_UP_WITHIN_MS: i64 = 3_000;
 /// How many agents a node remembers.
 const AGENTS_REMEMBERED: usize = 256;
 
+/// A deployment, and the member of a sharded cluster.
+type StreamKey = (DeploymentName, Option<String>);
+
+fn stream_of(problem: &DeploymentProblem) -> StreamKey {
+    (problem.deployment.clone(), problem.member.clone())
+}
+
+/// Why a stream is not open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentProblem {
+    /// The member of a sharded cluster that it concerns; `None` for what the deployment's connection string leads to.
+    pub member: Option<String>,
+    /// The problem.
+    pub problem: Problem,
+}
+
+impl From<Problem> for AgentProblem {
+    fn from(problem: Problem) -> AgentProblem {
+        AgentProblem { member: None, problem }
+    }
+}
+
 /// An agent that asked this node for orders.
 #[derive(Clone, Debug)]
 pub struct KnownAgent {
@@ -28,8 +51,8 @@ pub struct KnownAgent {
     pub request: OrdersRequest,
     /// When its last request arrived.
     pub heard: Instant,
-    /// Since when it cannot find the replica set of a deployment, by this node's clock in milliseconds.
-    pub faults_since: BTreeMap<DeploymentName, i64>,
+    /// Since when it cannot open a stream, by this node's clock in milliseconds.
+    faults_since: BTreeMap<StreamKey, i64>,
 }
 
 /// The agents that asked this node for orders.
@@ -47,11 +70,9 @@ impl KnownAgents {
         let agents = &mut self.agents;
         let key = (request.agent.clone(), request.scope.clone());
         let known = agents.get(&key).map(|agent| &agent.faults_since);
-        let since = |name: &DeploymentName| known.and_then(|known| known.get(name)).copied().unwrap_or(heard_ms);
-        let faults_since = request
-            .faults
-            .iter()
-            .map(|fault| (fault.deployment.clone(), since(&fault.deployment)));
+        let since = |stream: &StreamKey| known.and_then(|known| known.get(stream)).copied().unwrap_or(heard_ms);
+        let streams = request.faults.iter().map(stream_of);
+        let faults_since = streams.map(|stream| (stream.clone(), since(&stream)));
         let agent = KnownAgent {
             heard: Instant::now(),
             faults_since: faults_since.collect(),
@@ -86,18 +107,66 @@ impl KnownAgents {
         let mut contacts = BTreeMap::<String, AgentContact>::new();
         for ((id, scope), agent) in &self.agents {
             let silent_ms = agent.heard.elapsed().as_millis() as u64;
-            let scope = scope.clone();
-            let Some(contact) = contacts.get_mut(id) else {
-                contacts.insert(id.clone(), AgentContact { silent_ms, scope });
-                continue;
-            };
+            let contact = contacts.entry(id.clone()).or_insert_with(|| AgentContact {
+                silent_ms,
+                scope: scope.clone(),
+                abilities: BTreeMap::new(),
+            });
             contact.silent_ms = contact.silent_ms.min(silent_ms);
             // The empty scope means all deployments, and must stay empty. It sorts first, so it is never the one added.
             if !contact.scope.is_empty() {
-                contact.scope.extend(scope);
+                contact.scope.extend(scope.iter().cloned());
+            }
+
+            for source in &agent.request.abilities {
+                let of_deployment = contact.abilities.entry(source.deployment.clone()).or_default();
+                of_deployment.insert(source.member.clone(), source.ability.clone());
             }
         }
         contacts
+    }
+
+    /// The deployments whose sources an agent should probe: those with which it has trouble, or the holder of their lease.
+    pub fn to_probe(&self, state: &State, agent: &str) -> BTreeSet<DeploymentName> {
+        let mut troubled = BTreeSet::new();
+        for known in self.agents.values().filter(|known| is_running(known)) {
+            let id = &known.request.agent;
+            let holds = |name: &DeploymentName| state.leases.get(name).is_some_and(|lease| lease.agent == *id);
+
+            let sources = known.request.abilities.iter();
+            let names = sources
+                .filter(|source| source.ability.is_troubled())
+                .map(|source| &source.deployment);
+            troubled.extend(names.filter(|name| id == agent || holds(name)).cloned());
+        }
+        troubled
+    }
+
+    /// The running agents that cannot stream a source.
+    pub fn unable(&self, state: &State) -> Vec<InabilityView> {
+        let mut views = Vec::new();
+        for KnownAgent { request, .. } in self.agents.values().filter(|agent| is_running(agent)) {
+            for source in &request.abilities {
+                let name = &source.deployment;
+                let is_active = state.deployments.get(name).is_some_and(|deployment| deployment.active);
+                let (true, Some(inability)) = (is_active, source.ability.inability()) else {
+                    continue;
+                };
+
+                views.push(InabilityView {
+                    node: None,
+                    process: format!("agent {} on {}", request.agent, request.host),
+                    deployment: Some(name.clone()),
+                    need: match &source.member {
+                        Some(member) => format!("the source of {name}/{member}"),
+                        None => format!("the source of {name}"),
+                    },
+                    lasts_seconds: inability.lasts_ms / 1000,
+                    reason: inability.reason.clone(),
+                });
+            }
+        }
+        views
     }
 
     /// Why agents cannot open a stream, by deployment, as the leader knows it. Deployments that it cannot judge yet are left out.
@@ -107,7 +176,7 @@ impl KnownAgents {
         state: &State,
         leads_for: Option<Duration>,
         now_ms: i64,
-    ) -> BTreeMap<DeploymentName, Vec<Problem>> {
+    ) -> BTreeMap<DeploymentName, Vec<AgentProblem>> {
         let faults = self.deployment_problems(state);
         let heard = self.contacts();
         let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
@@ -117,14 +186,12 @@ impl KnownAgents {
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
         let decided = active.filter_map(|(name, deployment)| {
             if let Some(reason) = self.rejected_report(state, name) {
-                return Some((name, vec![Problem::general(BackupState::Behind, None, reason)]));
+                return Some((name, vec![Problem::general(BackupState::Behind, None, reason).into()]));
             }
-            if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
-                let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
-                return Some((
-                    name,
-                    health::stream_problem(&known.fault, since_ms).into_iter().collect(),
-                ));
+            let mut own = faults.iter().filter(|fault| fault.deployment == *name).peekable();
+            if own.peek().is_some() {
+                let problems = own.filter_map(|fault| self.problem_of(state, fault, deployment.created_ms));
+                return Some((name, problems.collect()));
             }
             if state.sets_of(name).next().is_some() {
                 // The owners of its replica sets know whether an agent streams it.
@@ -136,7 +203,7 @@ impl KnownAgents {
             if is_taken_up || is_new {
                 Some((name, Vec::new()))
             } else if has_led_long_enough {
-                Some((name, vec![self.no_agent(name, deployment.created_ms)]))
+                Some((name, vec![self.no_agent(name, deployment.created_ms).into()]))
             } else {
                 None
             }
@@ -166,10 +233,19 @@ impl KnownAgents {
         sharding::rejection(state, report)
     }
 
-    fn fault_since(&self, name: &DeploymentName) -> Option<i64> {
-        let agents = &self.agents;
-        let since = agents.values().filter_map(|agent| agent.faults_since.get(name));
-        since.min().copied()
+    fn problem_of(&self, state: &State, fault: &DeploymentProblem, created_ms: i64) -> Option<AgentProblem> {
+        let stream = stream_of(fault);
+        let reported = self.agents.values().filter_map(|agent| agent.faults_since.get(&stream));
+        let since_ms = reported.min().map(|since_ms| created_ms.max(*since_ms));
+        let mut problem = health::stream_problem(&fault.fault, since_ms)?;
+
+        let was_reached = |member: &String| state.sets_of(&fault.deployment).any(|set| set.set() == member);
+        if matches!(fault.fault, StreamProblem::Unreachable { .. }) && !fault.member.iter().all(was_reached) {
+            problem.reason = format!("{}. {EVERY_MEMBER_NEEDED}", problem.reason);
+        }
+
+        let member = fault.member.clone();
+        Some(AgentProblem { member, problem })
     }
 
     /// The faults that keep agents from finding the replica set of a deployment. If another agent has the lease of the

@@ -6,9 +6,11 @@
 //! a single caller. So every answer to a ping names the nodes that refuse its sender.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
+use headwater_cluster::succession::Candidate;
 use headwater_cluster::{NodeId, Program};
 use tokio::time::Instant;
 
@@ -36,6 +38,10 @@ struct PeerRecord {
     failing: BTreeMap<String, String>,
     /// When it last told the time on its clock, and that time.
     clock: Option<(Instant, i64)>,
+    /// What it can do and whom it reaches, according to its last answer.
+    candidate: Candidate,
+    /// When it last checked the alerts as the leader.
+    alerts_checked_at: Option<Instant>,
 }
 
 /// What this node has seen of the others.
@@ -104,6 +110,25 @@ impl Heartbeats {
         seen.directories = Some(pong.directories.clone());
         seen.failing.clone_from(&pong.failing);
         seen.clock = pong.clock_ms.map(|clock_ms| (now, clock_ms));
+        seen.candidate = Candidate {
+            abilities: pong.abilities.clone(),
+            reaches_majority: pong.reaches_majority,
+            able_peers: pong.able_peers.clone(),
+        };
+
+        let checked_ago = pong.alerts_checked_ms.map(Duration::from_millis);
+        let checked_at = checked_ago.and_then(|ago| now.checked_sub(ago));
+        seen.alerts_checked_at = seen.alerts_checked_at.max(checked_at);
+    }
+
+    /// What a node can do and whom it reaches, according to its last answer.
+    pub fn candidate(&self, node: NodeId) -> Option<&Candidate> {
+        self.nodes.get(&node).map(|seen| &seen.candidate)
+    }
+
+    /// When any other node last checked the alerts as the leader.
+    pub fn alerts_checked_at(&self) -> Option<Instant> {
+        self.nodes.values().filter_map(|seen| seen.alerts_checked_at).max()
     }
 
     /// The time on the clock of a node, judging by its last answer.
@@ -220,18 +245,18 @@ impl PeerRecord {
             directories: None,
             failing: BTreeMap::new(),
             clock: None,
+            candidate: Candidate::default(),
+            alerts_checked_at: None,
         }
     }
 }
 
-fn ms(duration: std::time::Duration) -> u64 {
+fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// The answer of a node that no port refuses, and every answer of Headwater 0.1.0.

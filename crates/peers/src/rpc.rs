@@ -8,15 +8,17 @@
 //!
 //! An answer is JSON. A node may send a request again, and it may arrive late or twice, so every request must be safe to repeat.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_cluster::alerts::Directory;
+use headwater_cluster::needs::Abilities;
 use headwater_cluster::{NodeId, Program};
 use headwater_host::{Transport, TransportError};
 use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, Ts};
+use headwater_protocol::admin::ProblemView;
 use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, SourceTrial, SyncEnd};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::de::DeserializeOwned;
@@ -49,12 +51,16 @@ pub enum PeerRequest {
     Poll(ReplicaSetId, PollRequest),
     /// To the owner: the status of the replica set.
     Status(ReplicaSetId),
+    /// To the leader, with the frame of the inner request: pass that on to the owner, which the caller does not reach.
+    Forward(ReplicaSetId, Box<PeerRequest>),
     /// To the leader: an agent asks for orders.
     Orders(OrdersRequest),
     /// To the leader, by Headwater 0.1.0: the faults that agents report.
     Faults,
-    /// To the leader: why agents cannot open streams, by deployment.
+    /// To the leader: why agents cannot open streams, as a list of [`AgentProblemView`] for each deployment.
     Unopened,
+    /// To the leader: the agents that cannot stream a source.
+    UnableAgents,
     /// To any node, from one that has no number yet: its token and its address. The frame is its [`Program`] as JSON,
     /// or empty if it runs Headwater 0.1.0. Answered with [`JoinReply`].
     Join(u64, String),
@@ -114,6 +120,29 @@ pub struct Pong {
     /// The time on its clock; `None` before Headwater 0.3.0.
     #[serde(default)]
     pub clock_ms: Option<i64>,
+    /// Whether it has what the work of a daemon needs. This and the following fields are missing before Headwater 0.6.0.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub abilities: Abilities,
+    /// Whether it exchanges pings with a majority of the voters.
+    #[serde(default)]
+    pub reaches_majority: bool,
+    /// See [`headwater_cluster::succession::Candidate::able_peers`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub able_peers: BTreeSet<NodeId>,
+    /// Milliseconds since it last checked all backups as the leader, and recorded their alerts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alerts_checked_ms: Option<u64>,
+}
+
+/// Why an agent cannot open a stream. A daemon before Headwater 0.6.0 reads and sends only the problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AgentProblemView {
+    /// The member of a sharded cluster that it concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
+    /// The problem.
+    #[serde(flatten)]
+    pub problem: ProblemView,
 }
 
 /// The answer to a node that joins.

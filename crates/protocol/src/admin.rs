@@ -202,6 +202,9 @@ pub struct ReplicaSetStatus {
     pub last_snapshot: Option<SnapshotView>,
     /// The progress of the scan during an initial sync.
     pub scan: Option<crate::agent::ScanProgress>,
+    /// During an initial sync, a number that changes while the daemon works on the scanned data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_activity: Option<u64>,
     /// Why the backup cannot continue, with the remedy; `null` if it can.
     pub problem: Option<String>,
     /// The state of the backup; `null` if the node runs release 0.1.0.
@@ -552,6 +555,27 @@ pub struct ClusterView {
     /// An upgrade that is not complete; `null` if there is none.
     #[serde(default)]
     pub upgrade: Option<UpgradeView>,
+    /// What daemons and agents lack for their work, although they run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unable: Vec<InabilityView>,
+}
+
+/// Something that a daemon or an agent has lacked for a while.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InabilityView {
+    /// The number of the node; `null` for an agent.
+    pub node: Option<u64>,
+    /// The node or the agent, for people.
+    pub process: String,
+    /// The deployment, if it concerns only one.
+    pub deployment: Option<DeploymentName>,
+    /// What it lacks, for people.
+    pub need: String,
+    /// For how long it has lacked that, in seconds.
+    pub lasts_seconds: u64,
+    /// The last error.
+    pub reason: String,
 }
 
 pub(crate) fn first_level() -> u32 {

@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::ability::Ability;
 use headwater_model::{
     CollectionUuid, DeploymentName, Incarnation, Namespace, NamespaceFilter, Optime, ReplicaSetId, SnapshotId, Ts,
 };
@@ -26,6 +27,10 @@ use serde::{Deserialize, Serialize};
 use crate::comparison::{CompareOrder, CompareReport};
 use crate::diagnosis::MachineMarks;
 use crate::slices::{PartProgress, optime_bson};
+
+/// The advice for a member of a sharded cluster that was never reached by its connection string.
+pub const EVERY_MEMBER_NEEDED: &str = "The agent must reach every shard and config server, so a private endpoint or load \
+                                       balancer that leads only to a mongos is not enough";
 
 /// A request for orders, which also reports on the agent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +60,20 @@ pub struct OrdersRequest {
     /// The digest of the deployments that it streams, from an earlier reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known: Option<u64>,
+    /// What it knows of the sources with which it or another agent has trouble. Agents before release 0.6.0 report none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abilities: Vec<SourceAbility>,
+}
+
+/// Whether an agent can stream one replica set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceAbility {
+    /// The deployment.
+    pub deployment: DeploymentName,
+    /// The member of a sharded cluster; `None` for what the deployment's connection string leads to.
+    pub member: Option<String>,
+    /// What its stream and its probes have shown.
+    pub ability: Ability,
 }
 
 impl OrdersRequest {
@@ -91,6 +110,9 @@ pub struct MemberReport {
 pub struct DeploymentProblem {
     /// The deployment.
     pub deployment: DeploymentName,
+    /// The member of a sharded cluster that has the problem. Agents before release 0.6.0 name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
     /// The problem.
     pub fault: StreamProblem,
 }
@@ -107,6 +129,12 @@ pub struct OrdersReply {
     /// send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u64>,
+    /// Sources to probe regularly, since an agent has trouble with them. The agent reports its ability for each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probes: Vec<DeploymentOrder>,
+    /// Whether the daemon has not reached the leader, so that these orders may be outdated. Another daemon may reach it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut_off: bool,
 }
 
 /// A new connection string that a user gave for an existing deployment. It takes effect only after an agent has tried it, since

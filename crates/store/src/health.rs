@@ -64,6 +64,11 @@ impl StoreHealth {
         ))
     }
 
+    /// Whether the store has answered any request since this instant.
+    pub fn has_answered_since(&self, since: Instant) -> bool {
+        self.answers.lock().last_answer().is_some_and(|at| at >= since)
+    }
+
     /// Whether writes fail for lack of space.
     pub fn is_full(&self) -> bool {
         self.space.full_for().is_some()

@@ -399,6 +399,7 @@ impl PackStore {
         let id = self.inner.naming.id(&raw);
         let waiting = {
             let mut state = self.inner.state();
+            state.figures.blocks_put += 1;
             state.forget_lost_block(&id);
             if state.contains(&id) {
                 return Ok(id);

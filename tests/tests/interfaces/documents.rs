@@ -373,6 +373,7 @@ fn orders_requests() -> Result<Vec<Value>> {
     let deployment = DeploymentName::new("a")?;
     let fault = |fault| DeploymentProblem {
         deployment: deployment.clone(),
+        member: Some("a".to_owned()),
         fault,
     };
     let mut request: OrdersRequest = bare()?;

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 
 use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
-use headwater_model::{BackupState, DeploymentName, ReplicaSetId, redact};
+use headwater_model::{BackupState, DeploymentName, Phase, ReplicaSetId, redact};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
+use super::stalls::{self, Progress, Standstills};
 use super::stores::{self, StoreSafety};
-use super::{clock_jump, followers, key_files};
+use super::{clock_jump, followers, inabilities, key_files};
 use crate::plan::history;
+use crate::plan::needs::AbilitiesByNode;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
 use crate::records::alerts::AlertKind;
@@ -105,6 +107,8 @@ pub struct ReplicaSetHealth {
     pub tip_s: Option<u32>,
     /// Second of the newest entry applied.
     pub applied_s: Option<u32>,
+    /// What shows whether it advances.
+    pub progress: Progress,
     /// The conditions that keep it from being protected.
     pub problems: Vec<Problem>,
     /// How many seconds the clocks of its agent and of its source are ahead of the owner's.
@@ -131,10 +135,16 @@ pub struct Directory {
 pub struct AlertInputs {
     /// Replica sets whose owner answered.
     pub sets: BTreeMap<ReplicaSetId, ReplicaSetHealth>,
-    /// Deployments without a known replica set, with the conditions that keep them from being copied.
+    /// The other replica sets, each with the reason.
+    pub unanswered: BTreeMap<ReplicaSetId, String>,
+    /// How long each backup has not advanced. Only the leader's alert monitor knows that.
+    pub standstills: Option<Standstills>,
+    /// The conditions that keep agents from a deployment, unless they belong to one of its known replica sets.
     pub unreached: BTreeMap<DeploymentName, Vec<Problem>>,
     /// All nodes.
     pub nodes: BTreeMap<NodeId, NodeHealth>,
+    /// Whether the nodes that answer can work.
+    pub abilities: AbilitiesByNode,
     /// The directories of the nodes that reported them.
     pub directories: BTreeMap<NodeId, Vec<Directory>>,
     /// The auxiliary actors of each node that keep failing, with the last error of each.
@@ -179,6 +189,9 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
         found.extend(replica_set_problems(state, set, inputs, thresholds, now_ms));
     }
     found.extend(node_problems(state, inputs, thresholds, now_ms));
+
+    let stalls = stalls::problems(state, inputs, &found, now_ms);
+    found.extend(stalls);
     found
 }
 
@@ -219,9 +232,12 @@ fn reported_problems(
 ) -> Vec<Problem> {
     let mut found = Vec::new();
     for problem in &health.problems {
-        // Stopped deployments, disagreements and damaged objects are in the control state, and are reported from there.
+        // Stopped deployments, stalls, disagreements and damaged objects are in the control state, and are reported from there.
         let is_in_control_state = problem.state == BackupState::Stopped
-            || matches!(problem.kind, AlertKind::Damage | AlertKind::HistoryDiffers);
+            || matches!(
+                problem.kind,
+                AlertKind::Damage | AlertKind::HistoryDiffers | AlertKind::Stalled
+            );
         if thresholds.is_due(problem, now_ms) && !is_in_control_state {
             found.push(problem.about(set));
         }
@@ -250,6 +266,13 @@ fn node_problems(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, n
     for (node, actors) in inputs.failing.iter().filter(|(node, _)| state.nodes.contains_key(node)) {
         found.extend(actors.iter().map(|(actor, error)| actor_failing(*node, actor, error)));
     }
+
+    found.extend(inabilities::problems(
+        state,
+        &inputs.abilities,
+        thresholds.node_down_s,
+        now_ms,
+    ));
 
     let down_ms = thresholds.node_down_s.max(NODE_SILENT_S) * 1000;
     let is_down = |health: &NodeHealth| !health.leaving && health.silent_ms > down_ms;
@@ -548,12 +571,17 @@ fn head_behind(set: &ReplicaSetId, health: &ReplicaSetHealth, thresholds: &Thres
     Some(Problem::of(AlertKind::HeadBehind, set.to_string(), &text))
 }
 
-/// No snapshot has completed for two intervals.
+/// No snapshot has completed for two intervals. Before the first one, they count from the first request.
 fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Problem> {
     let completions = state
         .snapshots_of(set)
         .filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
-    let (_, last_ms) = completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max()?;
+    let last_ms = match completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max() {
+        Some((_, at_ms)) => at_ms,
+        // A snapshot that is requested during the initial sync waits for its end.
+        None if state.replica_sets.get(set)?.phase != Phase::Complete => return None,
+        None => state.snapshots_of(set).map(|(_, snapshot)| snapshot.asked_ms).min()?,
+    };
     let allowed_ms = i64::try_from(interval_s.saturating_mul(2 * 1000)).unwrap_or(i64::MAX);
     if now_ms.saturating_sub(last_ms) <= allowed_ms {
         return None;

@@ -42,6 +42,7 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
     let is_over = |alert: &Alert| match alert.kind {
         AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
         AlertKind::StoreUnsafe => stores::is_observable(&inputs.stores, alert),
+        AlertKind::Stalled => inputs.standstills.is_some(),
         _ => is_observable(state, inputs, alert),
     };
     for (id, _) in open.filter(|(id, alert)| !present.contains_key(id.as_str()) && is_over(alert)) {
@@ -64,9 +65,14 @@ fn is_end_of_copy_known(state: &State, alert: &Alert, now_ms: i64) -> bool {
 
 /// Whether the absence of an alert's problem proves that it is over: its subject has reported, or no longer exists.
 fn is_observable(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
+    let node = || state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
     if matches!(alert.kind, AlertKind::SpaceLow | AlertKind::ActorFailing) {
-        let node = state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
-        return node.is_none_or(|node| inputs.directories.contains_key(node));
+        return node().is_none_or(|node| inputs.directories.contains_key(node));
+    }
+    if alert.kind == AlertKind::NodeUnable {
+        // A daemon that has just started reports nothing yet.
+        let has_reported = |node| inputs.abilities.get(node).is_some_and(|known| !known.is_empty());
+        return node().is_none_or(has_reported);
     }
 
     let reported_by_owner = [

@@ -117,7 +117,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         AlertKind::Damage | AlertKind::HistoryDiffers => Some(BackupState::Damaged),
         AlertKind::AgentDown => Some(BackupState::NoAgent),
         AlertKind::Stopped => Some(BackupState::Stopped),
-        AlertKind::OplogBehind => Some(BackupState::Behind),
+        AlertKind::OplogBehind | AlertKind::Stalled => Some(BackupState::Behind),
         AlertKind::BackupProblem => {
             let id_in = |state| Problem::general(state, None, String::new()).about(&alert.subject).id();
             let known = BackupState::ALL.into_iter().find(|state| id_in(*state) == id);
@@ -127,6 +127,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         AlertKind::HeadBehind
         | AlertKind::SnapshotLate
         | AlertKind::NodeDown
+        | AlertKind::NodeUnable
         | AlertKind::VerificationLate
         | AlertKind::Loss
         | AlertKind::ClocksDiffer

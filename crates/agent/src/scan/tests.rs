@@ -151,6 +151,7 @@ impl Model {
         let host = Host::real().unwrap();
         let settings = AgentSettings::new(vec!["http://s".to_owned()], "key", "agent-1");
         let ctx = Arc::new(StreamContext {
+            watch: Default::default(),
             service: Service::new(host.clone(), &settings, Arc::new(self.clone())).unwrap(),
             source: Source::connect(self, "mongodb://h", Duration::from_secs(5))
                 .await

@@ -206,6 +206,8 @@ impl Kept {
                 deployments: self.orders.clone(),
                 trials: Vec::new(),
                 digest: None,
+                probes: Vec::new(),
+                is_cut_off: false,
             });
         }
         let call = call.splitn(3, '/').nth(2).unwrap_or_default();

@@ -236,12 +236,12 @@ pub fn of(mut problems: Vec<Problem>, is_complete: bool, now_ms: i64) -> Health 
     }
 }
 
-/// Conditions in the form in which other daemons and users get them.
-pub fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<ProblemView> {
+fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<ProblemView> {
     problems.into_iter().map(|problem| view(problem, now_ms)).collect()
 }
 
-fn view(problem: Problem, now_ms: i64) -> ProblemView {
+/// A condition in the form in which other daemons and users get it.
+pub fn view(problem: Problem, now_ms: i64) -> ProblemView {
     ProblemView {
         state: problem.state,
         kind: problem.kind,
@@ -262,7 +262,7 @@ pub fn problems(views: &[ProblemView], now_ms: i64) -> Vec<Problem> {
 }
 
 /// One condition that another daemon reported. If the clocks of the two nodes differ, its duration counts and not its `since`.
-fn problem(view: &ProblemView, now_ms: i64) -> Problem {
+pub fn problem(view: &ProblemView, now_ms: i64) -> Problem {
     let reported: Option<jiff::Timestamp> = view.since.as_ref().and_then(|since| since.parse().ok());
     let lasts_ms = view
         .lasts_seconds

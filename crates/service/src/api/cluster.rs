@@ -1,7 +1,7 @@
 //! The nodes of the cluster, and its claim on its stores.
 
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
-use headwater_protocol::admin::ClusterView;
+use headwater_protocol::admin::{ClusterView, InabilityView};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 
 use crate::access::Authorized;
@@ -22,10 +22,18 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn cluster(request: Authorized) -> Answer<ClusterView> {
-    let mut view = request.api.cluster.cluster();
+    let mut view = request.api.cluster.cluster_with_agents().await;
     for node in &mut view.nodes {
         node.replica_sets.retain(|set| request.caller.covers(set.deployment()));
     }
+
+    let is_visible = |unable: &InabilityView| {
+        unable
+            .deployment
+            .as_ref()
+            .is_none_or(|name| request.caller.covers(name))
+    };
+    view.unable.retain(is_visible);
     Ok(view)
 }
 

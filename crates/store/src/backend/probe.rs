@@ -80,6 +80,19 @@ pub fn run<'a>(objects: &'a dyn Objects, depth: Depth, host: &'a Host) -> BoxFut
     })
 }
 
+/// Shows with one request whether this process may write. Like a light probe, it adds no version to a sound store.
+pub async fn try_writing(objects: &dyn Objects) -> Result<(), StoreError> {
+    match objects.put_new(&lasting_object(), "first".into()).await {
+        // These answers are the same for every process.
+        Ok(_) | Err(StoreError::Full(_) | StoreError::Immutable { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn lasting_object() -> String {
+    layout::probe(0, "lasting")
+}
+
 /// Probes a store that is opened for writing. Rejects one with a fault, unless `conditions` accepts that, and then returns it.
 /// A lagging listing, as NFS can have, only causes a warning.
 pub(super) async fn admit(
@@ -134,7 +147,7 @@ impl Probe<'_> {
     }
 
     async fn light(&mut self) -> Result<(), StoreError> {
-        let key = layout::probe(0, "lasting");
+        let key = lasting_object();
         match self.objects.size(&key).await {
             Ok(_) => {}
             Err(StoreError::NotFound(_)) => self.objects.put(&key, "first".into()).await?,

@@ -133,6 +133,11 @@ impl Answers {
         longest.filter(|(span, _)| span.as_secs() >= STORE_SILENT_S)
     }
 
+    /// When a store last answered any request.
+    pub fn last_answer(&self) -> Option<Instant> {
+        self.answered.values().copied().max()
+    }
+
     fn unanswered_since(&self, open: &OpenRequest) -> Instant {
         let due = self.due(open);
         self.answered.get(&open.lane).map_or(due, |at| due.max(*at))

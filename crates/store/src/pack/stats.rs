@@ -11,6 +11,8 @@ pub struct PackStats {
     pub raw_bytes: u64,
     /// Stored bytes of the durable blocks.
     pub stored_bytes: u64,
+    /// Blocks put since the store was opened, also those that it had already.
+    pub blocks_put: u64,
     /// Blocks made durable since the store was opened.
     pub blocks_written: u64,
     /// Stored bytes of the blocks made durable since the store was opened.

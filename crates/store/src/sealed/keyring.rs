@@ -116,6 +116,11 @@ impl Keyring {
         wrapping::wrap(&master, deployment, &key, 1, entropy).map_err(|error| locked(deployment, error))
     }
 
+    /// Whether this process has opened a data key, and so needs no master key for it.
+    pub fn has_opened(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> bool {
+        self.0.opened.lock().contains_key(&(deployment.clone(), wrapped.key))
+    }
+
     /// The data key of a deployment. [`StoreError::Locked`] if its master key is missing or is a different one.
     pub async fn open(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<Arc<DataKey>, StoreError> {
         let name = (deployment.clone(), wrapped.key);

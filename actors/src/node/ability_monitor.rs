@@ -1,0 +1,205 @@
+//! The actor that finds out whether this daemon has what the work of an owner and of the leader needs. The others learn the result
+//! when they ping it.
+//!
+//! While all is well, its probes are rare and only read. Once any daemon has trouble, every daemon probes everything thoroughly, so
+//! that the leader has proofs when that trouble has lasted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use headwater_cluster::{State, needs};
+use headwater_follow::daemon::target_probe::TargetProbe;
+use headwater_host::ability::{AbilityWatch, PROBE_EVERY};
+use headwater_model::MasterKeyId;
+use headwater_model::ability::Need;
+use headwater_node::context::NodeContext;
+use headwater_node::reach::{self, CopyProbe, Effort, Finding};
+use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_store::objects::Objects;
+use tokio::time::Instant;
+
+use crate::node::failure_detector::Peers;
+use crate::tree::{ActorSlot, Role, Supervised};
+
+/// The pause between two probes while all is well. With the time for two that fail, work moves within a minute.
+const ROUTINE_EVERY: Duration = Duration::from_secs(15);
+
+/// How one need is probed.
+enum Probe {
+    Stores(Vec<Arc<dyn Objects>>),
+    MasterKey(MasterKeyId),
+    Copy(Rc<CopyProbe>),
+    /// The cluster has a copy that the settings of this daemon lack.
+    UnknownCopy,
+    Target {
+        probe: TargetProbe,
+        is_own_work: bool,
+    },
+}
+
+impl Probe {
+    async fn run(self, ctx: &NodeContext, effort: Effort) -> Finding {
+        match self {
+            Probe::Stores(stores) => reach::stores(ctx, &stores, effort).await,
+            Probe::MasterKey(master) => reach::master_key(ctx, &ctx.control.state(), &master).await,
+            Probe::Copy(copy) => copy.run(ctx, effort).await,
+            Probe::UnknownCopy => Finding::Failed("store.copies of this daemon does not have it".to_owned()),
+            Probe::Target { probe, .. } => probe.run(&ctx.host).await,
+        }
+    }
+
+    /// Whether it runs while all is well. A single daemon has nobody to hand work to, and an idle one leaves targets alone.
+    fn is_routine(&self, daemons: usize) -> bool {
+        match self {
+            Probe::MasterKey(_) | Probe::UnknownCopy => true,
+            Probe::Stores(_) | Probe::Copy(_) => daemons > 1,
+            Probe::Target { is_own_work, .. } => daemons > 1 && *is_own_work,
+        }
+    }
+}
+
+pub(crate) struct AbilityMonitor {
+    peers: Arc<Peers>,
+    stores: Vec<Arc<dyn Objects>>,
+    copies: Vec<Rc<CopyProbe>>,
+    /// The probes under way. Each gives its need and when it began.
+    running: FuturesUnordered<LocalBoxFuture<'static, (Need, Instant, Finding)>>,
+    awaited: BTreeSet<Need>,
+    next_routine: Instant,
+}
+
+impl Supervised for AbilityMonitor {
+    const NAME: &'static str = "ability monitor";
+    const ROLE: Role = Role::Auxiliary;
+    /// The stores are those of the daemon, unmonitored.
+    type Args = (Arc<Peers>, Vec<Arc<dyn Objects>>);
+    type Shared = ();
+
+    async fn build((peers, stores): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+        let copies = peers.member.ctx.tuning.copies.iter().cloned();
+        Ok(AbilityMonitor {
+            copies: copies.map(CopyProbe::new).map(Rc::new).collect(),
+            peers,
+            stores,
+            running: FuturesUnordered::new(),
+            awaited: BTreeSet::new(),
+            next_routine: Instant::now(),
+        })
+    }
+}
+
+impl AbilityMonitor {
+    /// Everything that any work of the cluster needs now.
+    fn probes(&self, state: &State) -> BTreeMap<Need, Probe> {
+        let mut probes = BTreeMap::from([(Need::Store, Probe::Stores(self.stores.clone()))]);
+        for wrapped in state
+            .deployments
+            .values()
+            .filter_map(|deployment| deployment.key.as_ref())
+        {
+            let master = wrapped.master.clone();
+            probes.insert(Need::MasterKey(master.clone()), Probe::MasterKey(master));
+        }
+
+        for name in state.copies.keys() {
+            let own = self.copies.iter().find(|copy| copy.target().name == *name);
+            let probe = own.cloned().map_or(Probe::UnknownCopy, Probe::Copy);
+            probes.insert(Need::Copy(name.clone()), probe);
+        }
+
+        for (id, restore) in &state.restores {
+            if let Some(probe) = TargetProbe::of(*id, restore) {
+                let record = state.replica_sets.get(&restore.replica_set);
+                let is_own_work = record.is_some_and(|record| self.peers.member.owns(record));
+                probes.insert(Need::Target(*id), Probe::Target { probe, is_own_work });
+            }
+        }
+        probes
+    }
+
+    /// Makes the watches those of the present needs, and shows them how the work fares.
+    fn watch_work(&self, probes: &BTreeMap<Need, Probe>) {
+        let mut watches = self.peers.own_abilities.lock();
+        watches.retain(|need, _| probes.contains_key(need));
+
+        for (need, probe) in probes {
+            let watch = watches.entry(need.clone()).or_default();
+            let health = match probe {
+                Probe::Stores(_) => &self.peers.member.ctx.store_health,
+                Probe::Copy(copy) => &copy.target().health,
+                _ => continue,
+            };
+            // The health of a store already ignores short failures and short successes.
+            match reach::failure_of_work(health) {
+                Some(reason) => watch.work_failed(&reason),
+                None => watch.work_ended(),
+            }
+        }
+    }
+
+    fn start_probes(&mut self, probes: BTreeMap<Need, Probe>, daemons: usize) {
+        let has_trouble = self.peers.abilities().values().any(needs::has_trouble);
+        let effort = if has_trouble { Effort::Thorough } else { Effort::Routine };
+        let began = Instant::now();
+        let is_routine_due = began >= self.next_routine;
+        if is_routine_due {
+            self.next_routine = began + ROUTINE_EVERY;
+        }
+
+        for (need, probe) in probes {
+            let is_due = has_trouble || (is_routine_due && probe.is_routine(daemons));
+            if is_due && self.awaited.insert(need.clone()) {
+                let ctx = self.peers.member.ctx.clone();
+                let probing = async move { (need, began, probe.run(&ctx, effort).await) };
+                self.running.push(probing.boxed_local());
+            }
+        }
+    }
+
+    fn record(&mut self, need: &Need, began: Instant, finding: Finding) {
+        self.awaited.remove(need);
+        let mut watches = self.peers.own_abilities.lock();
+        let Some(watch) = watches.get_mut(need) else { return };
+
+        let is_unable = |watch: &AbilityWatch| watch.ability().inability().is_some();
+        let was_unable = is_unable(watch);
+        match &finding {
+            Finding::Proved => watch.probe_passed(),
+            Finding::Inconclusive => {}
+            Finding::Failed(reason) => watch.probe_failed(began, reason),
+        }
+
+        match (was_unable, watch.ability().inability()) {
+            (false, Some(inability)) => tracing::warn!("this daemon lacks {need}: {}", inability.reason),
+            (true, None) => tracing::info!("this daemon no longer lacks {need}"),
+            _ => {}
+        }
+    }
+}
+
+impl Work for AbilityMonitor {
+    /// Starts the probes that are due, and takes the findings that arrive until the next round.
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
+        let state = self.peers.member.ctx.control.state();
+        if !state.cluster.is_empty() {
+            let probes = self.probes(&state);
+            self.watch_work(&probes);
+            self.start_probes(probes, state.nodes.len());
+        }
+        drop(state);
+
+        let mut next_round = std::pin::pin!(tokio::time::sleep(PROBE_EVERY));
+        loop {
+            tokio::select! {
+                biased;
+                Some((need, began, finding)) = self.running.next() => self.record(&need, began, finding),
+                () = &mut next_round => return Ok(NextStep::DONE),
+            }
+        }
+    }
+}
