@@ -17,6 +17,7 @@ use crate::names::{AGENT_KEY, AGENTS, DAEMONS};
 use crate::network::Peer;
 use crate::parts::Parts;
 use crate::process::Process;
+use crate::scenario::Draw;
 use crate::time::Clock;
 use crate::trace;
 
@@ -35,6 +36,17 @@ pub struct AgentMachine {
 }
 
 impl AgentMachine {
+    /// A machine whose agent has not started yet.
+    pub fn new(at: usize, clock: Clock, draw: &Draw) -> AgentMachine {
+        AgentMachine {
+            at,
+            clock,
+            boots: 0,
+            process: None,
+            patience: Duration::from_millis(draw.patience_ms),
+        }
+    }
+
     /// Starts the agent.
     pub fn boot(&mut self, parts: &Parts) {
         self.boots += 1;
@@ -72,6 +84,7 @@ impl AgentMachine {
                     }),
                     source: Arc::new(Sources {
                         sets: parts.oracle.sets().to_vec(),
+                        obstacles: parts.obstacles.of(name),
                         life,
                         rng: Mutex::new(StdRng::seed_from_u64(seed)),
                     }),

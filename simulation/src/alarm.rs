@@ -61,6 +61,11 @@ impl Pager {
         }
     }
 
+    /// All that it has accepted.
+    pub(crate) fn notifications(&self) -> Vec<AlertView> {
+        self.0.lock().clone()
+    }
+
     /// Waits until the last news of an alert whose id begins like this is that event.
     pub(crate) async fn until(&self, event: AlertEvent, id: &str) -> Result<(), Violation> {
         let began = Instant::now();

@@ -1,6 +1,6 @@
 //! A daemon: production code in a simulated process, from control state and tasks to heads and stores.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use headwater_api::{Api, Environment, StartOptions};
@@ -23,9 +23,11 @@ use crate::alarm::Pager;
 use crate::disk::{Full, SimKv};
 use crate::http_client::DaemonWire;
 use crate::http_server::SimulatedServer;
+use crate::lasting::equipment::{KeyService, PagerClient};
 use crate::mutants::{self, Mutant};
 use crate::names::{AGENT_KEY, DAEMONS, USER_KEY};
 use crate::network::Peer;
+use crate::obstacles::{OwnObstacles, Service};
 use crate::oracle::raft::Owner;
 use crate::oracle::{Oracle, Violation, level, own_disk};
 use crate::parts::Parts;
@@ -33,6 +35,7 @@ use crate::process::KillSwitch;
 use crate::scenario::TuningDraw;
 use crate::target::Link;
 use crate::{time, trace};
+use headwater_store::sealed::Keyring;
 
 /// One run of a daemon.
 pub(crate) struct Run {
@@ -55,9 +58,15 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) async fn main(self, mut host: Host, life: KillSwitch) {
-        if let Some(server) = &self.parts.target {
+        let of_equipment = self.parts.equipment.get().map(|equipment| &equipment.target);
+        if let Some(server) = self.parts.target.as_ref().or(of_equipment) {
             let random = self.parts.rng(&format!("link {}", self.process));
-            host.target_transport = Some(Arc::new(Link::new(server.clone(), life.clone(), random)));
+            host.target_transport = Some(Arc::new(Link::new(
+                server.clone(),
+                life.clone(),
+                self.obstacles(),
+                random,
+            )));
         }
 
         if let Err(why) = self.serve(&host, &life).await {
@@ -68,6 +77,10 @@ impl Run {
         }
     }
 
+    fn obstacles(&self) -> OwnObstacles {
+        self.parts.obstacles.of(self.name)
+    }
+
     async fn serve(&self, host: &Host, life: &KillSwitch) -> Result<(), String> {
         let draw = &self.parts.draw;
         let kv: Arc<dyn Kv> = Arc::new(SimKv::open(
@@ -76,9 +89,14 @@ impl Run {
             draw.disk,
             self.parts.health.clone(),
             self.parts.oracle.promises(self.owner),
+            self.obstacles(),
             self.seed,
         ));
-        let objects: Arc<dyn Objects> = self.parts.oracle.store().door(life.clone(), self.process);
+        let objects: Arc<dyn Objects> =
+            self.parts
+                .oracle
+                .store()
+                .door(life.clone(), self.process, (self.obstacles(), Service::Store));
         let wire = DaemonWire {
             from: self.name,
             socket: self.parts.network.socket(),
@@ -113,8 +131,11 @@ impl Run {
             ],
             log_entries: Some(self.tuning.images),
         };
-        let daemon = headwater_api::start(env, &settings, options, |tuning| self.tuned(tuning, life)).await;
+        let control = Arc::<OnceLock<Control>>::default();
+        let complete = |tuning| self.equipped(self.tuned(tuning, life), &control);
+        let daemon = headwater_api::start(env, &settings, options, complete).await;
         let daemon = daemon.map_err(|error| error.to_string())?;
+        control.get_or_init(|| daemon.control.clone());
         if let Some(key) = self.rotten.as_ref().filter(|_| life.is_alive()) {
             let daemon = self.name;
             let key = key.escape_ascii().to_string();
@@ -174,11 +195,9 @@ impl Run {
 
     /// Small budgets and short intervals, so that a few minutes have every kind of work.
     fn tuned(&self, tuning: Tuning, life: &KillSwitch) -> Tuning {
-        let copy = self
-            .parts
-            .copy
-            .iter()
-            .map(|store| store.door(life.clone(), self.process));
+        let of_equipment = self.parts.equipment.get().map(|equipment| &equipment.copy);
+        let copy = self.parts.copy.iter().chain(of_equipment);
+        let copy = copy.map(|store| store.door(life.clone(), self.process, (self.obstacles(), Service::Copy)));
         Tuning {
             channels: self.parts.pager.as_ref().map(Pager::channels).unwrap_or_default(),
             locked_buckets: self.locked_buckets.clone(),
@@ -215,6 +234,19 @@ impl Run {
         }
     }
 
+    /// Adds the master key and the channel of the phase of lasting faults, once that has begun.
+    fn equipped(&self, mut tuning: Tuning, control: &Arc<OnceLock<Control>>) -> Tuning {
+        if let Some(equipment) = self.parts.equipment.get() {
+            tuning.keyring = Keyring::new(KeyService(self.obstacles()));
+            tuning.channels.all.push(Arc::new(PagerClient {
+                pager: equipment.pager.clone(),
+                obstacles: self.obstacles(),
+                control: control.clone(),
+            }));
+        }
+        tuning
+    }
+
     /// Shows every new control state to the oracle.
     fn watch(&self, control: &Control, life: &KillSwitch) {
         let (oracle, life) = (self.parts.oracle.clone(), life.clone());
@@ -222,12 +254,16 @@ impl Run {
         // so each of its processes is judged by itself.
         let id = if self.parts.draw.daemons == 1 { 0 } else { self.process };
         let (mut states, control) = (control.watch(), control.clone());
+        let (equipment, name) = (self.parts.equipment.clone(), self.name);
         crate::process::spawn(async move {
             loop {
                 let state = states.borrow_and_update().clone();
                 if life.is_alive() {
                     oracle.state(id, &state);
                     oracle.figures(control.figures());
+                    if let Some(equipment) = equipment.get() {
+                        equipment.states.borrow_mut().insert(name, state);
+                    }
                 }
                 if states.changed().await.is_err() {
                     return;

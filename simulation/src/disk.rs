@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::mutants::{self, Mutant};
+use crate::obstacles::OwnObstacles;
 use crate::oracle::raft::{self, DurableWrites};
 use crate::process::KillSwitch;
 use crate::trace;
@@ -63,6 +64,7 @@ pub struct SimKv {
     full: Full,
     rng: Arc<Mutex<StdRng>>,
     promises: DurableWrites,
+    obstacles: OwnObstacles,
 }
 
 impl SimKv {
@@ -73,6 +75,7 @@ impl SimKv {
         draw: DiskDraw,
         health: Health,
         promises: DurableWrites,
+        obstacles: OwnObstacles,
         seed: u64,
     ) -> SimKv {
         SimKv {
@@ -82,6 +85,7 @@ impl SimKv {
             health,
             full: full.clone(),
             promises,
+            obstacles,
             rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
         }
     }
@@ -130,7 +134,7 @@ impl Kv for SimKv {
             let slow = rng.gen_range(0..1000) < self.draw.slow;
             let fails = rng.gen_range(0..10_000) < self.draw.eio;
             match self.health.is_restored() {
-                true => (usual, false),
+                true => (usual.max(self.obstacles.flush_ms()), false),
                 false => (usual * if slow { 100 } else { 1 }, fails),
             }
         };

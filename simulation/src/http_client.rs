@@ -12,6 +12,7 @@ use headwater_cluster::{Addresses, Network};
 use headwater_host::{Host, Transport, TransportError};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 
+use crate::mutants::{self, Mutant};
 use crate::names::DAEMONS;
 use crate::network::{Answer, NoReply, Peer, Request, Socket};
 use crate::oracle::level::Readable;
@@ -56,7 +57,7 @@ impl HttpTransport for AgentWire {
             method: "POST",
             path: path.to_owned(),
             headers: vec![bearer(&call.key)],
-            body,
+            body: mutants::without_abilities(Mutant::AgentsHideAbilities, body),
         };
 
         match tokio::time::timeout(self.patience, self.socket.ask(self.from, to, request)).await {
@@ -116,7 +117,7 @@ impl DaemonWire {
                 if let Some(readable) = &self.old {
                     readable.sent(self.from, kind, &body);
                 }
-                return Ok(body.into());
+                return Ok(mutants::without_abilities(Mutant::DaemonsHideAbilities, body).into());
             }
             Ok(Answer { status, .. }) => format!("it answers with status {status}"),
             Err(NoReply::Refused) => return Err(TransportError::Refused(peer)),

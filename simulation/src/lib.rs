@@ -7,6 +7,7 @@
 //! * [`mongo`]: the source. [`daemon`], [`agent`]: the production code in its processes, on a [`machine`]; [`http_client`]: its HTTP
 //!   clients; [`http_server`]: its HTTP server. [`user`], [`user_actions`], [`cluster_restores`]: requests of users.
 //! * [`chaos`]: faults; [`members`]: nodes that join and leave; [`settings`] that change; [`bit_rot`]: flipped bits in the store.
+//!   [`lasting`], [`obstacles`]: faults that stay.
 //!   [`oracle`]: what must hold all the same. [`mutants`], [`mutants_active`]: mutants that the oracles must find.
 //! * [`trace`]: the log of a run.
 
@@ -39,6 +40,7 @@ pub mod failover;
 pub mod follow;
 pub mod http_client;
 pub mod http_server;
+pub mod lasting;
 pub mod locked_bucket;
 pub mod machine;
 pub mod many_shards;
@@ -48,6 +50,7 @@ pub mod mutants;
 pub mod mutants_active;
 pub mod names;
 pub mod network;
+pub mod obstacles;
 pub mod optional_actors;
 pub mod oracle;
 pub mod parts;

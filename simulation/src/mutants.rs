@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use bytes::Bytes;
 use headwater_store::layout;
 
 /// A mutant.
@@ -95,10 +96,18 @@ pub enum Mutant {
     SavedListingTakenForWhole,
     /// A follower skips a document.
     StandbyLosesWrite,
+    /// Daemons do not tell each other what they can do.
+    DaemonsHideAbilities,
+    /// Agents do not report which sources they reach.
+    AgentsHideAbilities,
+    /// Only the leader delivers the alerts of the control state.
+    OnlyLeaderNotifies,
+    /// A missing master key raises no alert.
+    LostKeyUntold,
 }
 
 /// All mutants.
-pub const ALL: [Mutant; 42] = [
+pub const ALL: [Mutant; 46] = [
     Mutant::DiskForgetsFlush,
     Mutant::StoreOverwrites,
     Mutant::ListForgetsLast,
@@ -141,6 +150,10 @@ pub const ALL: [Mutant; 42] = [
     Mutant::MarkerLost,
     Mutant::SavedListingTakenForWhole,
     Mutant::StandbyLosesWrite,
+    Mutant::DaemonsHideAbilities,
+    Mutant::AgentsHideAbilities,
+    Mutant::OnlyLeaderNotifies,
+    Mutant::LostKeyUntold,
 ];
 
 thread_local! {
@@ -185,6 +198,17 @@ pub fn is_slice(key: &str) -> bool {
 /// Whether an active mutant replaces the bytes of this write.
 pub fn misdirected(key: &str) -> bool {
     is_slice(key) && strikes(Mutant::MisdirectedWrite, 11)
+}
+
+/// A message without the abilities that it reports, if `bug` is active. A message that is no JSON stays as it is.
+pub fn without_abilities(bug: Mutant, body: Bytes) -> Bytes {
+    if !is(bug) {
+        return body;
+    }
+    match std::str::from_utf8(&body) {
+        Ok(text) if text.starts_with('{') => text.replace("\"abilities\":", "\"ignored\":").into(),
+        _ => body,
+    }
 }
 
 /// Finds a mutant by its name.

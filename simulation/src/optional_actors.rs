@@ -144,7 +144,7 @@ async fn interrupt_alarm(world: &World, rng: &mut StdRng) -> Result<(), Violatio
         world.daemons[*at].borrow_mut().kill(rng.r#gen());
     }
     pager.until(AlertEvent::Begin, "no_leader").await?;
-    for actor in ["leader alarm", "node supervisor"] {
+    for actor in ["leader alarm", "alert relay", "node supervisor"] {
         panic_in(world, actor, survivor, rng.gen_range(0..4)).await?;
     }
     world.heal();

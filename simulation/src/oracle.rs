@@ -15,6 +15,7 @@ pub mod integrity;
 pub mod level;
 pub mod limits;
 pub mod own_disk;
+pub mod progress;
 pub mod raft;
 pub mod restored;
 pub mod shown;
@@ -27,7 +28,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use headwater_cluster::{RaftFigures, State};
-use headwater_model::{Incarnation, ReplicaSetId};
+use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_protocol::admin::{Status, Timeline};
 use headwater_protocol::agent::OplogAck;
 
@@ -45,7 +46,7 @@ pub struct Invariant {
 }
 
 /// Every invariant that is checked.
-pub const INDEX: [Invariant; 28] = [
+pub const INDEX: [Invariant; 30] = [
     Invariant {
         name: "shown as protected means protected",
         reason: "a user who sees a healthy status must not learn at a restore that nothing was backed up",
@@ -155,6 +156,14 @@ pub const INDEX: [Invariant; 28] = [
         reason: "when faults end the backup must catch up without help",
     },
     Invariant {
+        name: "work goes to a process that can do it",
+        reason: "a process that answers pings and lacks its store stops a backup for as long as nobody looks",
+    },
+    Invariant {
+        name: "a backup that stops has an alert",
+        reason: "the source's oplog wraps while nobody knows, and no later repair fills that gap",
+    },
+    Invariant {
         name: "nothing panics",
         reason: "a panic is an unforeseen state; restarting the task does not repair it",
     },
@@ -220,6 +229,9 @@ pub enum Violation {
     /// A task has outlived its owner: see [`tasks`].
     #[error(transparent)]
     Task(#[from] tasks::Outlived),
+    /// Under lasting faults, work is not done or a stop is not reported: see [`progress`].
+    #[error(transparent)]
+    Progress(#[from] progress::Standstill),
     /// Two processes wrote blocks under one epoch.
     #[error("one writer per epoch: two processes wrote under {0}")]
     SharedEpoch(String),
@@ -446,6 +458,11 @@ impl Oracle {
     /// Records that a user asked to delete this snapshot, or its deployment.
     pub fn may_vanish(&self, snapshot: &headwater_model::SnapshotId) {
         self.inner.borrow_mut().catalog.may_vanish(snapshot.clone());
+    }
+
+    /// How far the oplog of a replica set was acknowledged.
+    pub fn acknowledged_tip(&self, set: &ReplicaSetId) -> Option<Optime> {
+        self.inner.borrow().acknowledged.tip(set)
     }
 
     /// Checks that every acknowledged slice is within the stored oplog of its incarnation.

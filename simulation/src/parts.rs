@@ -1,5 +1,6 @@
 //! What the machines of a world share.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use headwater_model::ReplicaSetId;
@@ -8,9 +9,11 @@ use rand::rngs::StdRng;
 
 use crate::alarm::Pager;
 use crate::disk::Health;
+use crate::lasting::equipment::Equipment;
 use crate::mongo::{Shared, set};
 use crate::names::deployment;
 use crate::network::Network;
+use crate::obstacles::Obstacles;
 use crate::oracle::Oracle;
 use crate::scenario::Draw;
 use crate::store::Store;
@@ -33,6 +36,10 @@ pub struct Parts {
     pub pager: Option<Pager>,
     /// Whether disks still fail.
     pub health: Health,
+    /// What keeps single machines from their services.
+    pub obstacles: Obstacles,
+    /// What the daemons have from the phase of lasting faults on.
+    pub equipment: Rc<OnceCell<Equipment>>,
 }
 
 impl Parts {

@@ -1,5 +1,5 @@
 //! Runs one seed: first with faults, to test that nothing wrong happens (safety), then without, to test that everything is
-//! finished (liveness).
+//! finished (liveness), and at last with faults that stay, to test that the backup advances or somebody is told.
 
 use std::rc::Rc;
 use std::sync::Once;
@@ -21,8 +21,8 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover, follow,
-    many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, task_faults,
-    time, trace, trash, user_actions,
+    lasting, many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill,
+    task_faults, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -264,7 +264,9 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
 
 async fn phases(world: &Rc<World>) -> Result<(), Violation> {
     through_faults(world).await.map_or(Ok(()), Err)?;
-    rest(world).await
+    rest(world).await?;
+    world.parts.oracle.violation().map_or(Ok(()), Err)?;
+    lasting::run(world).await
 }
 
 /// Protects the source during the faults of the seed, and waits until the backup has caught up after them.

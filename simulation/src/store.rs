@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::costs::{Costs, Meter};
 use crate::mutants::{self, Mutant};
+use crate::obstacles::{Obstacle, OwnObstacles, Service};
 use crate::process::KillSwitch;
 use crate::{time, trace};
 
@@ -96,6 +97,8 @@ pub struct FaultyStore {
     store: Store,
     life: KillSwitch,
     process: u64,
+    /// The obstacles of its machine, and which service this store is.
+    way: (OwnObstacles, Service),
 }
 
 enum WriteOutcome {
@@ -134,11 +137,12 @@ impl Store {
     }
 
     /// The store, for one process.
-    pub fn door(&self, life: KillSwitch, process: u64) -> Arc<FaultyStore> {
+    pub fn door(&self, life: KillSwitch, process: u64, way: (OwnObstacles, Service)) -> Arc<FaultyStore> {
         Arc::new(FaultyStore {
             store: self.clone(),
             life,
             process,
+            way,
         })
     }
 
@@ -389,6 +393,13 @@ impl FaultyStore {
             }
         });
         wait(first).await;
+        match self.way.0.before(&self.way.1) {
+            Some(Obstacle::Hangs) => return std::future::pending().await,
+            Some(obstacle) if writes || obstacle == Obstacle::Rejects => {
+                return Err(StoreError::unavailable(key, "access is denied"));
+            }
+            _ => {}
+        }
         while self.store.hangs_since_ms().is_some() {
             wait(HANG_POLL_MS).await;
         }

@@ -20,6 +20,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
+use crate::obstacles::{Obstacle, OwnObstacles, Service};
 use crate::process::KillSwitch;
 use crate::trace;
 use server::Server;
@@ -28,6 +29,8 @@ use server::Server;
 pub const URI: &str = "mongodb://standby:27017/?replicaSet=standby";
 
 const LATENCY_MS_MAX: u64 = 10;
+/// How long the driver looks for a server that does not answer.
+const SELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a command looks whether the transaction in its way has ended.
 const LOCK_POLL: Duration = Duration::from_millis(100);
 
@@ -39,15 +42,17 @@ pub type SharedServer = Arc<Mutex<Server>>;
 pub struct Link {
     server: SharedServer,
     life: KillSwitch,
+    obstacles: OwnObstacles,
     random: Arc<Mutex<StdRng>>,
 }
 
 impl Link {
     /// A link that carries nothing once the process is dead.
-    pub fn new(server: SharedServer, life: KillSwitch, random: StdRng) -> Link {
+    pub fn new(server: SharedServer, life: KillSwitch, obstacles: OwnObstacles, random: StdRng) -> Link {
         Link {
             server,
             life,
+            obstacles,
             random: Arc::new(Mutex::new(random)),
         }
     }
@@ -56,6 +61,13 @@ impl Link {
     async fn travel(&self) -> io::Result<()> {
         let ms = self.random.lock().gen_range(1..=LATENCY_MS_MAX);
         sleep(Duration::from_millis(ms)).await;
+
+        if let Some(obstacle) = self.obstacles.before(&Service::Target) {
+            if obstacle == Obstacle::Hangs {
+                sleep(SELECTION_TIMEOUT).await;
+            }
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
 
         let server = self.server.lock();
         let is_lost = self.random.lock().gen_ratio(server.lost_per_thousand, 1000);

@@ -29,6 +29,8 @@ const TAIL: usize = 60;
 
 /// Every mark. If a set of seeds does not reach one of them, it has not tested what the mark stands for.
 pub const MARKS: &[&str] = &[
+    "ability: the leader forwarded a request to an owner",
+    "ability: the leader handed over",
     "actor: children stopped for a new incarnation",
     "actor: kept failing, and ended its process",
     "actor: message lost",
@@ -60,6 +62,9 @@ pub const MARKS: &[&str] = &[
     "integrity: everything is sound",
     "integrity: no damage that matters",
     "join: the founder had not claimed its store",
+    "lasting: a stop was reported",
+    "lasting: slow disk",
+    "lasting: the backup must advance",
     "network: answer broke off",
     "network: answer died with its process",
     "network: answer lost",
@@ -72,8 +77,10 @@ pub const MARKS: &[&str] = &[
     "node removed",
     "oplog given up",
     "oplog: an ended incarnation was removed",
+    "panic: ability monitor",
     "panic: agent registry",
     "panic: alert monitor",
+    "panic: alert relay",
     "panic: catalog writer",
     "panic: certificate reloader",
     "panic: check",

@@ -13,7 +13,8 @@ use crate::machine::Machine;
 use crate::mongo::cluster::{Cluster, TICK};
 use crate::mongo::set::Role;
 use crate::mongo::{Mongo, Shared, set, workload};
-use crate::network::Network;
+use crate::names::{AGENTS, DAEMONS};
+use crate::network::{Network, Peer};
 use crate::oracle::Oracle;
 use crate::parts::Parts;
 use crate::scenario::Draw;
@@ -47,6 +48,8 @@ pub struct World {
     pub daemons: Vec<Rc<RefCell<Machine>>>,
     /// The agents' machines.
     pub agents: Vec<Rc<RefCell<AgentMachine>>>,
+    /// The machines of the agents that join for the phase of lasting faults.
+    pub standby_agents: RefCell<Vec<AgentMachine>>,
     /// The sharded cluster that the replica sets belong to.
     pub cluster: Option<Rc<RefCell<Cluster>>>,
     /// Faults go on while this is true.
@@ -81,6 +84,8 @@ impl World {
             pager: draw.has_channels.then(Default::default),
             draw: draw.clone(),
             health: Health::default(),
+            obstacles: Default::default(),
+            equipment: Rc::default(),
         };
         let mut clocks = parts.rng("clocks");
         let mut clock = || {
@@ -90,17 +95,10 @@ impl World {
         let daemons = (0..draw.daemons)
             .map(|at| Rc::new(RefCell::new(Machine::new(at, clock(), draw.tuning(), draw.upgrade(at)))));
         let daemons: Vec<_> = daemons.collect();
-        let agents = (0..draw.agents).map(|at| {
-            Rc::new(RefCell::new(AgentMachine {
-                at,
-                clock: clock(),
-                boots: 0,
-                process: None,
-                patience: Duration::from_millis(draw.patience_ms),
-            }))
-        });
+        let agents = (0..draw.agents).map(|at| Rc::new(RefCell::new(AgentMachine::new(at, clock(), &draw))));
         let world = World {
             agents: agents.collect(),
+            standby_agents: RefCell::default(),
             daemons,
             cluster: cluster.map(|cluster| Rc::new(RefCell::new(cluster))),
             faults: Rc::new(std::cell::Cell::new(true)),
@@ -251,8 +249,22 @@ impl World {
         }
     }
 
+    /// The clock of a machine.
+    pub fn clock_of(&self, machine: Peer) -> Option<Clock> {
+        if let Some(at) = DAEMONS.iter().position(|name| *name == machine) {
+            return Some(self.daemons.get(at)?.borrow().clock.clone());
+        }
+
+        let at = AGENTS.iter().position(|name| *name == machine)?;
+        match self.agents.get(at) {
+            Some(agent) => Some(agent.borrow().clock.clone()),
+            None => Some(self.standby_agents.borrow().get(at - self.agents.len())?.clock.clone()),
+        }
+    }
+
     /// Ends every process.
     pub fn end(&self) {
+        self.standby_agents.borrow_mut().iter_mut().for_each(AgentMachine::kill);
         for agent in &self.agents {
             agent.borrow_mut().kill();
         }

@@ -17,6 +17,7 @@ use super::scan::Scan;
 use super::server::{Refused, reply};
 use super::set::{Shared, lock};
 use crate::mutants::{self, Mutant};
+use crate::obstacles::{Obstacle, OwnObstacles, Service};
 use crate::process::KillSwitch;
 use crate::trace;
 
@@ -26,12 +27,19 @@ pub struct Sources {
     pub sets: Vec<Shared>,
     /// The process.
     pub life: KillSwitch,
+    /// What keeps its machine from single replica sets.
+    pub obstacles: OwnObstacles,
     /// Draws how long commands take.
     pub rng: Mutex<StdRng>,
 }
 
+/// How long the driver looks for a server.
+const SELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
 struct Deployment {
     set: Shared,
+    obstacles: OwnObstacles,
     life: KillSwitch,
     rng: Arc<Mutex<StdRng>>,
 }
@@ -48,6 +56,7 @@ impl Connect for Sources {
         let seed = self.rng.lock().next_u64();
         Ok(Arc::new(Deployment {
             set: set.clone(),
+            obstacles: self.obstacles.clone(),
             life: self.life.clone(),
             rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
         }))
@@ -64,12 +73,22 @@ pub(super) fn of_server(refused: Refused) -> SourceError {
 
 impl Deployment {
     /// Waits as long as one message takes. In a dead process it never returns.
-    async fn travel(&self) {
+    async fn travel(&self) -> Result<(), SourceError> {
         let most = lock(&self.set).draw.latency_ms;
         let ms = self.rng.lock().gen_range(0..=most);
         tokio::time::sleep(Duration::from_millis(ms)).await;
         if !self.life.is_alive() {
             std::future::pending::<()>().await;
+        }
+
+        let service = Service::Source(lock(&self.set).name.clone());
+        match self.obstacles.before(&service) {
+            None => Ok(()),
+            Some(Obstacle::Hangs) => std::future::pending().await,
+            Some(_) => {
+                tokio::time::sleep(SELECTION_TIMEOUT).await;
+                Err(SourceError::Lost("no server answers".to_owned()))
+            }
         }
     }
 
@@ -140,13 +159,13 @@ impl Servers for Deployment {
     }
 
     async fn command(&self, to: &Target, db: &str, command: Document) -> Result<Document, SourceError> {
-        self.travel().await;
+        self.travel().await?;
         let at = self.choose(to)?;
         let answer = match command.contains_key("appendOplogNote") {
             true => self.write_noop(at, &command).await,
             false => lock(&self.set).answer(at, db, &command).map_err(of_server),
         };
-        self.travel().await;
+        self.travel().await?;
         answer
     }
 
@@ -157,7 +176,7 @@ impl Servers for Deployment {
         command: RawDocumentBuf,
         wait: Option<Duration>,
     ) -> Result<Box<dyn Replies>, SourceError> {
-        self.travel().await;
+        self.travel().await?;
         let at = self.choose(to)?;
         let command = Document::try_from(&command).map_err(|e| SourceError::Answer(e.to_string()))?;
         let mut mongo = lock(&self.set);
@@ -184,11 +203,7 @@ impl Servers for Deployment {
         let boot = mongo.members[at].boot;
         drop(mongo);
         Ok(Box::new(Cursor {
-            deployment: Deployment {
-                set: self.set.clone(),
-                life: self.life.clone(),
-                rng: self.rng.clone(),
-            },
+            deployment: self.clone(),
             at,
             boot,
             command,
@@ -220,7 +235,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 #[async_trait]
 impl Replies for Cursor {
     async fn next(&mut self) -> Option<Result<Reply, SourceError>> {
-        self.deployment.travel().await;
+        if let Err(error) = self.deployment.travel().await {
+            return Some(Err(error));
+        }
         let began = tokio::time::Instant::now();
         loop {
             match self.step() {

@@ -60,7 +60,8 @@ impl Acknowledged {
             });
         };
         let oplog = (header.replica_set, header.incarnation);
-        if expired.get(&oplog).is_none_or(|start| *start < header.last) && !store.holds(bytes) {
+        let is_kept = expired.get(&oplog).is_none_or(|start| *start < header.last);
+        if is_kept && !is_encrypted(&oplog.0) && !store.holds(bytes) {
             return Err(Lost::NotDurable {
                 what: format!("oplog slice from {} to {}", header.first, header.last),
             });
@@ -79,12 +80,22 @@ impl Acknowledged {
             Err(_) => (Frame::open(FrameKind::SyncSlice, bytes.clone()).ok(), Vec::new()),
         };
         let is_durable = |frame: &Frame| store.holds(frame.bytes()) && blocks.iter().all(|(id, _)| store.has_block(id));
-        if frame.is_some_and(|frame| is_durable(&frame) || has_served(store, &frame)) {
+        let is_sealed = |frame: &Frame| {
+            let header = frame.header::<SyncSliceHeader>();
+            header.is_ok_and(|header| is_encrypted(&header.replica_set))
+        };
+        if frame.is_some_and(|frame| is_sealed(&frame) || is_durable(&frame) || has_served(store, &frame)) {
             return Ok(());
         }
         Err(Lost::NotDurable {
             what: "sync slice".to_owned(),
         })
+    }
+
+    /// The last acknowledged entry of any incarnation.
+    pub fn tip(&self, set: &ReplicaSetId) -> Option<Optime> {
+        let own = self.tips.iter().filter(|((of, _), _)| of == set);
+        own.map(|(_, tip)| *tip).max()
     }
 
     /// Whether every acknowledged oplog slice is stored, except for ended incarnations that have expired.
@@ -116,6 +127,11 @@ impl Acknowledged {
         }
         Ok(())
     }
+}
+
+/// The bytes of an encrypted slice lie nowhere in the store. Its oplog is opened and judged at the end of the seed instead.
+fn is_encrypted(set: &ReplicaSetId) -> bool {
+    set.deployment().as_str() == crate::lasting::DEPLOYMENT
 }
 
 /// Whether the initial sync that a slice belongs to is complete, so that its slices are being removed. That happens if the

@@ -1,0 +1,163 @@
+//! Draws the faults that stay in force, and says what the product must achieve under them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IteratorRandom, SliceRandom};
+
+use crate::network::Peer;
+use crate::obstacles::{Obstacle, Service};
+
+/// The slowest flush with which elections must end, in milliseconds.
+const FLUSH_MAX_MS: u64 = 2_000;
+/// The greatest error of a clock, in milliseconds. A hardware clock in local time is hours off.
+const CLOCK_ERROR_MAX_MS: i64 = 3 * 3_600_000;
+
+/// The machines of a world, and the names of its source's replica sets.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// The daemons.
+    pub daemons: Vec<Peer>,
+    /// The agents.
+    pub agents: Vec<Peer>,
+    /// The replica sets.
+    pub sets: Vec<String>,
+}
+
+/// A set of partial faults.
+#[derive(Clone, Debug, Default)]
+pub struct LastingFaults {
+    /// The services that single machines lack.
+    pub obstacles: BTreeMap<(Peer, Service), Obstacle>,
+    /// The machines with slow disks, each with the time of a flush in milliseconds.
+    pub slow_disks: BTreeMap<Peer, u64>,
+    /// The links that carry nothing: from, to.
+    pub cut_links: BTreeSet<(Peer, Peer)>,
+    /// The machines with wrong clocks, each with the error in milliseconds.
+    pub wrong_clocks: BTreeMap<Peer, i64>,
+}
+
+impl LastingFaults {
+    /// A coin decides about each kind of fault, which then hits most machines. Few such worlds could work, so in most seeds a
+    /// random majority, one of its daemons and one agent are spared afterwards.
+    pub fn draw(rng: &mut StdRng, layout: &Layout) -> LastingFaults {
+        let mut faults = LastingFaults::default();
+        for service in [Service::Store, Service::Copy, Service::MasterKey, Service::Target] {
+            if rng.gen_bool(0.4) {
+                faults.obstruct(rng, &layout.daemons, &service);
+            }
+        }
+        if rng.gen_bool(0.5) {
+            for set in &layout.sets {
+                faults.obstruct(rng, &layout.agents, &Service::Source(set.clone()));
+            }
+        }
+        if rng.gen_bool(0.6) {
+            faults.obstruct(rng, &layout.daemons, &Service::Channel);
+        }
+
+        if rng.gen_bool(0.25) {
+            let slow = some_of(rng, &layout.daemons, 0.7).into_iter();
+            faults.slow_disks = slow.map(|daemon| (daemon, rng.gen_range(100..=FLUSH_MAX_MS))).collect();
+        }
+        let machines = [&layout.daemons[..], &layout.agents].concat();
+        if rng.gen_bool(0.35) {
+            let links = layout.daemons.iter().flat_map(|daemon| {
+                let others = machines.iter().filter(move |other| *other != daemon);
+                others.flat_map(move |other| [(*daemon, *other), (*other, *daemon)])
+            });
+            faults.cut_links = some_of(rng, &Vec::from_iter(links), 0.15).into_iter().collect();
+        }
+        if rng.gen_bool(0.3) {
+            let wrong = some_of(rng, &machines, 0.4).into_iter();
+            let error_ms = -CLOCK_ERROR_MAX_MS..=CLOCK_ERROR_MAX_MS;
+            faults.wrong_clocks = wrong
+                .map(|machine| (machine, rng.gen_range(error_ms.clone())))
+                .collect();
+        }
+
+        if rng.gen_bool(0.6) {
+            faults.spare_a_core(rng, layout);
+        }
+        faults
+    }
+
+    fn obstruct(&mut self, rng: &mut StdRng, machines: &[Peer], service: &Service) {
+        let kinds = match service {
+            Service::Store | Service::Copy => &[Obstacle::Rejects, Obstacle::Hangs, Obstacle::ReadOnly][..],
+            _ => &[Obstacle::Rejects, Obstacle::Hangs],
+        };
+        for machine in some_of(rng, machines, 0.75) {
+            let obstacle = kinds[rng.gen_range(0..kinds.len())];
+            self.obstacles.insert((machine, service.clone()), obstacle);
+        }
+    }
+
+    fn spare_a_core(&mut self, rng: &mut StdRng, layout: &Layout) {
+        let mut core = layout.daemons.clone();
+        core.shuffle(rng);
+        core.truncate(layout.daemons.len() / 2 + 1);
+        let able = [core.first(), layout.agents.iter().choose(rng)];
+        let able: Vec<Peer> = able.into_iter().flatten().copied().collect();
+
+        self.obstacles
+            .retain(|(machine, service), _| !able.contains(machine) || *service == Service::Channel);
+        core.extend(able);
+        self.cut_links
+            .retain(|(from, to)| !core.contains(from) || !core.contains(to));
+    }
+
+    fn are_connected(&self, one: Peer, other: Peer) -> bool {
+        !self.cut_links.contains(&(one, other)) && !self.cut_links.contains(&(other, one))
+    }
+
+    /// Whether a machine reaches all that its work needs.
+    fn is_able(&self, machine: Peer) -> bool {
+        let mut lacked = self.obstacles.keys();
+        lacked.all(|(other, service)| *other != machine || *service == Service::Channel)
+    }
+
+    /// Whether a majority is connected both ways, and one of its daemons and one agent reach all that they need.
+    pub fn allow_progress(&self, layout: &Layout) -> bool {
+        let mut groups = (0..1_u32 << layout.daemons.len()).map(|members| {
+            let chosen = layout
+                .daemons
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| members >> at & 1 == 1);
+            Vec::from_iter(chosen.map(|(_, daemon)| *daemon))
+        });
+        groups.any(|group| {
+            let reaches_group = |machine: &Peer| group.iter().all(|daemon| self.are_connected(machine, daemon));
+            2 * group.len() > layout.daemons.len()
+                && group.iter().all(reaches_group)
+                && group.iter().any(|daemon| self.is_able(daemon))
+                && layout
+                    .agents
+                    .iter()
+                    .any(|agent| self.is_able(agent) && reaches_group(agent))
+        })
+    }
+
+    /// Whether any daemon reaches the channel.
+    pub fn allow_notifications(&self, layout: &Layout) -> bool {
+        let reaches_channel = |daemon: &Peer| !self.obstacles.contains_key(&(*daemon, Service::Channel));
+        layout.daemons.iter().any(reaches_channel)
+    }
+
+    /// The time of a flush on the slowest disk that does not hang.
+    pub fn slowest_flush(&self) -> Duration {
+        Duration::from_millis(self.slow_disks.values().copied().max().unwrap_or(0))
+    }
+
+    /// Whether the daemons may need several elections, or slow ones, before they can move any work.
+    pub fn delay_decisions(&self) -> bool {
+        !self.slow_disks.is_empty() || !self.cut_links.is_empty()
+    }
+}
+
+fn some_of<T: Copy>(rng: &mut StdRng, all: &[T], share: f64) -> Vec<T> {
+    all.iter().copied().filter(|_| rng.gen_bool(share)).collect()
+}
