@@ -32,6 +32,7 @@ pub mod distant_bucket;
 pub mod divergence;
 pub mod environment;
 pub mod filler_data;
+pub mod firewall;
 pub mod fixtures;
 pub mod headwater;
 pub mod http_front;

@@ -9,6 +9,7 @@ use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons,
 use serde_json::Value;
 use tokio::time::Instant;
 
+mod abilities;
 mod checkpoints;
 mod faults;
 mod partitions;
