@@ -1,4 +1,4 @@
-import type { ClusterView, NodeView } from "../../generated/api";
+import type { ClusterView, InabilityView, NodeView } from "../../generated/api";
 import { service } from "../api/service";
 import { counted, formatSpan } from "../model/format";
 import { usePoll } from "../state/requests";
@@ -20,6 +20,7 @@ export function ClusterPage() {
   return (
     <Screen title="Cluster" about="The daemons that store backups and carry out restores.">
       <Loaded from={loading}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
+      <Inabilities of={loading.data?.unable ?? []} />
       <Actors />
       {may("administer") && <Doctor />}
       <Card
@@ -46,7 +47,7 @@ function tolerance(nodes: NodeView[]) {
   return spare ? `backups survive the failure of ${counted(spare, "node")}` : "backups stop if a node fails";
 }
 
-function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluster: ClusterView }) {
+function Nodes({ cluster: { cluster, node: serving, nodes, upgrade, unable = [] } }: { cluster: ClusterView }) {
   return (
     <Card title="Nodes" about={`Cluster ${cluster}: ${tolerance(nodes)}.`}>
       <Notice tone="info">
@@ -59,7 +60,7 @@ function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluste
         empty="The cluster has no nodes."
         columns={{
           Node: (node) => <Detailed detail={node.address}>Node {node.id}</Detailed>,
-          State: state,
+          State: (node) => state(node, unable),
           Role: (node) => (node.leader ? "leader" : node.voter ? "voter" : "joining"),
           Version: (node) => node.version,
           "Replica sets": (node) => <UserText>{node.replica_sets.join(", ") || "–"}</UserText>,
@@ -67,6 +68,26 @@ function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluste
         actions={(node) => (
           <Actions node={node} others={nodes.filter((other) => other !== node)} servesPage={node.id === serving} />
         )}
+      />
+    </Card>
+  );
+}
+
+function Inabilities({ of }: { of: InabilityView[] }) {
+  if (of.length === 0) return null;
+  return (
+    <Card title="Unable to work" about="These processes run, and lack something. Their work goes to one that has it.">
+      <Table
+        label="Unable to work"
+        rows={of}
+        id={(unable) => `${unable.process} ${unable.need}`}
+        empty="Every process has what it needs."
+        columns={{
+          Process: (unable) => <UserText>{unable.process}</UserText>,
+          Lacks: (unable) => <UserText>{unable.need}</UserText>,
+          For: (unable) => formatSpan(unable.lasts_seconds),
+          Reason: (unable) => <UserText>{unable.reason}</UserText>,
+        }}
       />
     </Card>
   );
@@ -112,9 +133,10 @@ function Actions({ node, others, servesPage }: { node: NodeView; others: NodeVie
   );
 }
 
-function state(node: NodeView) {
+function state(node: NodeView, unable: InabilityView[]) {
   if (!node.answers) return <Badge tone="bad">{`silent for ${formatSpan(node.silent_ms / 1000)}`}</Badge>;
   if (node.leaving) return <Badge tone="warning">stopping</Badge>;
   if (node.draining) return <Badge tone="warning">{node.replica_sets.length > 0 ? "draining" : "drained"}</Badge>;
+  if (unable.some((one) => one.node === node.id)) return <Badge tone="bad">unable</Badge>;
   return <Badge tone="good">healthy</Badge>;
 }
