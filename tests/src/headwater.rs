@@ -277,6 +277,18 @@ impl Headwater {
         command
     }
 
+    /// A command line of the shell that begins with this program, on a terminal of 80 columns at which nobody answers.
+    pub fn on_terminal(&self, arguments: &str) -> Command {
+        let piped = self.command(["status"]);
+        let variables = piped.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        let line = format!("stty cols 80; '{}' {arguments}", self.binary.display());
+
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        script.envs(variables).stdin(Stdio::null());
+        script
+    }
+
     /// Runs a command and returns its result, successful or not.
     pub async fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Result<Ended> {
         Headwater::end(self.command(arguments)).await

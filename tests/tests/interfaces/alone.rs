@@ -30,12 +30,13 @@ impl Place {
         })
     }
 
-    fn path(&self, name: &str) -> String {
+    /// A path in the folder.
+    pub fn path(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
     }
 
     /// The address that its daemon listens on.
-    fn address(&self) -> String {
+    pub fn address(&self) -> String {
         self.headwater.service().replace("http://", "")
     }
 

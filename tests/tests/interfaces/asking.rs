@@ -243,7 +243,7 @@ pub async fn metrics(live: &Live) -> Result<List> {
             "headwater_problem" | "headwater_damaged_objects" | "headwater_damaged_snapshots" => value == 0.0,
             "headwater_lag_seconds" => (0.0..600.0).contains(&value),
             "headwater_alerts" | "headwater_pending_blocks" | "headwater_raft_waiting_commands" => value >= 0.0,
-            "headwater_memtable_bytes" => value >= 0.0,
+            "headwater_memtable_bytes" | "headwater_window_image_bytes" => value >= 0.0,
             name if name.ends_with("_failures_total") || name.ends_with("_restarts_total") => value >= 0.0,
             name if name.ends_with("_seconds_sum") => value > 0.0,
             _ => value >= 1.0,

@@ -127,6 +127,7 @@ pub async fn snapshots(live: &Live) -> Result<String> {
 pub async fn schedule_and_space(live: &Live) -> Result<()> {
     let set = [
         ("--interval", "90m", "interval_seconds", Value::from(5400)),
+        ("--snapshot-interval", "100m", "interval_seconds", Value::from(6000)),
         ("--reference", "04:30", "reference", Value::from("04:30")),
         ("--reference-time", "05:30", "reference", Value::from("05:30")),
         ("--at", "06:30", "reference", Value::from("06:30")),

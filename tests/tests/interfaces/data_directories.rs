@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::{Mongod, MongodSpec};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::documents;
 use crate::live::Live;
@@ -57,5 +57,38 @@ pub async fn subdirectories(live: &Live) -> Result<()> {
         live.says(0, &restore).await?;
         ensure!(data.join(subdirectory).is_dir(), "{flags} gives no {subdirectory}");
     }
+    Ok(())
+}
+
+/// The daemon keeps a report about a data directory as it was sent, and shows its verdict.
+pub async fn reported(live: &Live) -> Result<()> {
+    let order = json!({ "at": "latest", "to": { "dbpath": "standalone" }, "include": ["shop.orders"], "verify": true });
+    let id = live
+        .answer("POST /api/v1/deployments/shop/restores", Some(&order))
+        .await?["id"]
+        .take();
+    let admin = live.headwater.node_folder().join("admin.key");
+    let (status, _) = live
+        .ask(&format!("GET /api/v1/restores/{id}/archive"), Some(&admin), None)
+        .await?;
+    ensure!(status == 200, "the data were answered with {status}");
+    let is_sent = |restore: &Value| (restore["state"] == "finished").then_some(());
+    live.headwater
+        .until("the restore", &["restores", "show", &id.to_string()], is_sent)
+        .await?;
+
+    let report = json!({
+        "verdict": "differs", "target_version": "8.0.1", "read_ms": 12, "documents": 200, "collections_read": 1,
+        "collections_differing": 1, "unchecked": ["an index"],
+        "collections": [{ "namespace": "shop.orders", "documents": 200, "difference": "one is missing" }],
+    });
+    let route = format!("POST /api/v1/restores/{id}/verification");
+    let recorded = live.answer(&route, Some(&report)).await?;
+    live.require(&route, "Restore", &recorded)?;
+    ensure!(recorded["verification"] == report, "{recorded}");
+
+    let status = live.prints("verify status", "shop", "CheckStatus").await?;
+    let last = &status["last_verified_restore"];
+    ensure!(last["restore"] == id && last["verdict"] == "differs", "{status}");
     Ok(())
 }

@@ -19,8 +19,9 @@ use headwater_protocol::agent::{
 };
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
-use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::diagnosis::{Diagnosis, MachineMarks, NodeReport};
 use headwater_protocol::error::RequestError;
+use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckRequest, CheckStatus, CheckView, VerificationRequest,
@@ -30,6 +31,7 @@ use headwater_protocol::past::{
     BsonBatch, Burst, ChangesRequest, CollectionDiff, DefinitionsRequest, DiffRequest, DocumentDiff, DocumentVersion,
     PastLine, QueryRequest, RewindRequest, RewindView, ScanRequest, VersionsRequest,
 };
+use headwater_protocol::read_back::ReadBackReport;
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleView, SnapshotChange,
 };
@@ -194,6 +196,7 @@ pub fn all() -> Result<Vec<Document>> {
         read::<NodeView>("Node")?,
         read::<RestorePlanView>("RestorePlan")?,
         read::<TrashEntryView>("TrashEntry")?,
+        read::<ReadBackReport>("Verification")?,
     ];
     let answers = vec![
         read::<Status>("Status")?,
@@ -232,6 +235,7 @@ pub fn all() -> Result<Vec<Document>> {
         read::<TrashView>("Trash")?,
         read::<OplogAmount>("OplogAmount")?,
         read::<Reclaimed>("Reclaimed")?,
+        read::<PromotionPlan>("PromotionPlan")?,
         answer(
             "PollReplies",
             &[again::<PollReplies>(
@@ -271,6 +275,8 @@ pub fn all() -> Result<Vec<Document>> {
         sent::<TrashRestore>("TrashRestore")?,
         sent::<TrashPurge>("TrashPurge")?,
         sent::<ReclaimRequest>("ReclaimRequest")?,
+        sent::<PromotionRequest>("PromotionRequest")?,
+        sent::<ReadBackReport>("ReadBackReport")?,
         request::<PollBatch>(
             "PollBatch",
             &[again::<PollBatch>(json!({ "polls": [["a/b", poll_requests()?[0]]] }))?],
@@ -389,13 +395,14 @@ fn orders_requests() -> Result<Vec<Value>> {
     ] {
         whole[field] = json!([value]);
     }
+    let machines: Vec<_> = serde_json::from_value(json!([values::<MachineMarks>()?.swap_remove(0)]))?;
     let tried = |set: Option<&str>, fault| SourceTried {
         trial: 7,
         deployment: deployment.clone(),
         set: set.map(str::to_owned),
         cluster: set.map(str::to_owned),
         fault,
-        machines: Vec::new(),
+        machines: machines.clone(),
     };
     let mut trials = Vec::from(faults().map(|fault| tried(None, Some(fault))));
     trials.push(tried(Some("a"), None));
@@ -441,6 +448,7 @@ fn poll_requests() -> Result<Vec<Value>> {
         whole["sessions"] = json!({});
         whole["source_id"] = json!("a");
         whole["only_secondary"] = json!("a");
+        whole["unreadable"] = json!([{ "db": "a", "coll": "b" }]);
         whole["filter"] = filter()?;
         whole["compared"] = json!({ "number": 7, "outcome": compared });
         whole["scan"] = values::<headwater_protocol::agent::ScanProgress>()?.swap_remove(0);
@@ -480,7 +488,9 @@ fn poll_replies() -> Result<Vec<Value>> {
         whole["compare"] = order;
         found.push(again::<PollReply>(whole)?);
     }
-    found.push(bare);
+    let mut unbatched = bare;
+    unbatched["batching"] = json!({});
+    found.push(again::<PollReply>(unbatched)?);
     Ok(found)
 }
 

@@ -1,6 +1,6 @@
 //! The effect of environment variables on programs without other options.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use headwater_tests::{Ended, Headwater, Process, until};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::alone::Place;
 
@@ -183,6 +183,37 @@ pub async fn a_quickstart_is_found(place: &Place) -> Result<()> {
         quickstart.stop().await?;
     }
     Ok(())
+}
+
+/// A quickstart takes its store and its master key from flags, and other settings from a file.
+pub async fn a_quickstart_is_configured(place: &Place) -> Result<()> {
+    let headwater = &place.headwater;
+    let [store, keys, config] = ["bucket", "master.keys", "quickstart.yaml"].map(|name| place.path(name));
+    headwater.json(&["key", "new", "mine", "--to", &keys]).await?;
+    let (dir, address) = (headwater.node_folder(), place.address());
+    std::fs::write(
+        &config,
+        format!("node:\n  dir: {}\nnet:\n  listen: {address}\n", dir.display()),
+    )?;
+
+    let unused = TcpSocket::new_v4()?;
+    unused.bind("127.0.0.1:0".parse()?)?;
+    let line = format!(
+        "quickstart --uri mongodb://{}/ --store file:{store} --master-key-file {keys} --config {config}",
+        unused.local_addr()?
+    );
+    let mut command = headwater.command(line.split(' '));
+    command.env("XDG_STATE_HOME", &place.folder);
+    let mut quickstart = Process::start("headwater quickstart", command.stderr(std::process::Stdio::null()))?;
+
+    // This command finds the address and the key only where the file has put them.
+    let shown = until("the deployment of the quickstart", || async {
+        Ok(headwater.json(&["deployment", "show", "default"]).await.ok())
+    })
+    .await?;
+    ensure!(shown["encryption"]["master_key"] == "mine", "{shown}");
+    ensure!(Path::new(&store).join("cluster").is_file(), "nothing in {store}");
+    quickstart.stop().await.map(drop)
 }
 
 /// A log on a terminal has colours, unless they are turned off, and as many details as requested.

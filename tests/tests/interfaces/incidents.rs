@@ -1,5 +1,7 @@
 //! Finding an incident, and selecting its changes: by commands and by HTTP.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use serde_json::json;
@@ -9,6 +11,8 @@ use crate::past::{answer, each, position, read};
 
 /// More kinds of changes than the table of `changes` shows by default.
 const COLLECTIONS: usize = 20;
+/// A pause of more than five seconds ends a row.
+const PAUSE: Duration = Duration::from_millis(5500);
 
 /// A dropped collection among ordinary writes.
 pub async fn found(live: &Live) -> Result<()> {
@@ -77,5 +81,22 @@ pub async fn found(live: &Live) -> Result<()> {
     live.says(0, &format!("undo shop --incident {id} {except} --to-uri {uri} --yes"))
         .await?;
     ensure!(offers.count_documents(doc! {}).await? == 5);
+    Ok(())
+}
+
+/// Two ordinary writes with a pause are two rows, unless the table is folded.
+pub async fn folded(live: &Live) -> Result<()> {
+    let visits = live.source.client().database("club").collection::<Document>("visits");
+    let since = position(&live.source.mark("before the visits").await?.to_string())?;
+    visits.insert_one(doc! {}).await?;
+    tokio::time::sleep(PAUSE).await;
+    visits.insert_one(doc! {}).await?;
+    live.until_stored("after the visits").await?;
+
+    for (fold, counts) in [(false, json!([1, 1])), (true, json!([2]))] {
+        let request = json!({ "since": since, "namespaces": ["club.visits"], "operations": ["insert"], "fold": fold });
+        let rows = answer(live, "changes", &request).await?.all("burst");
+        ensure!(each(&rows, "count") == counts, "{request}: {rows}");
+    }
     Ok(())
 }

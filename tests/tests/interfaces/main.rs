@@ -11,11 +11,13 @@ mod agents;
 mod alone;
 mod asking;
 mod backups;
+mod confirmations;
 mod credentials;
 mod data_directories;
 mod documents;
 mod environment;
 mod filters;
+mod followers;
 mod incidents;
 mod live;
 mod made;
@@ -35,7 +37,7 @@ mod verifications;
 use std::future::Future;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::{S3, TestEnvironment, released};
+use headwater_tests::{ReplicaSetSpec, S3, TestEnvironment, released};
 use tokio::time::Instant;
 
 use alone::Place;
@@ -114,6 +116,11 @@ async fn a_daemon_is_configured_as_in_every_release() -> Result<()> {
     step(
         "a_quickstart_is_found",
         environment::a_quickstart_is_found(&environment),
+    )
+    .await?;
+    step(
+        "a_quickstart_is_configured",
+        environment::a_quickstart_is_configured(&place("quickstart")?),
     )
     .await?;
     step(
@@ -226,6 +233,17 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     released::require("output", "What commands print with --output json", &printed)
 }
 
+async fn targets_follow(live: &Live, store: &str) -> Result<()> {
+    let standby = live.env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let metrics = step("by_commands", followers::by_commands(live, &standby, store)).await?;
+    released::require(
+        "follower-metrics",
+        "Further metrics of a daemon with a follower",
+        &metrics,
+    )?;
+    step("by_http", followers::by_http(live, &standby, store)).await
+}
+
 /// The same for a daemon with a locked bucket, a trash and a second copy, in which deletions behave differently.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()> {
@@ -251,6 +269,11 @@ async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()
     step("new_keys", people::new_keys(&live)).await?;
     step("written", data_directories::written(&live)).await?;
     step("settings_by_http", restoring::settings_by_http(&live)).await?;
+    step("additions_by_http", restoring::additions_by_http(&live)).await?;
+    tokio::try_join!(
+        step("reported", data_directories::reported(&live)),
+        step("folded", incidents::folded(&live)),
+    )?;
     step("without_a_daemon", protection::without_a_daemon(&live, &store)).await?;
     step("earlier_states", protection::earlier_states(&live, &store)).await?;
     let metrics = step("copies_and_locks", protection::copies_and_locks(&live)).await?;
@@ -260,6 +283,8 @@ async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()
         &metrics,
     )?;
     step("a_copy_is_named", protection::a_copy_is_named(&live)).await?;
+    step("followers", targets_follow(&live, &store)).await?;
+    step("confirmations", confirmations::skipped(&live)).await?;
     step("trash", protection::trash(&live)).await?;
     let printed = live.printed(|printed| printed.clone());
     released::require(

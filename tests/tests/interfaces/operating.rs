@@ -119,9 +119,10 @@ pub async fn a_second_deployment(live: &Live) -> Result<()> {
     let file = live.new_path("source.uri")?;
     std::fs::write(&file, live.source.uri())?;
     // With the daemon's interval, every other full hour would add a snapshot to the only one.
-    let add = ["second", "--uri-file", &file, "--snapshot-interval", "52w"];
+    let add = ["second", "--uri-file", &file, "--interval", "52w"];
     let added = live.shows("deployment add", &add, "Deployment").await?;
     ensure!(added["replica_sets"][0]["name"] == "second/rs0", "{added}");
+    ensure!(added["snapshot_interval_seconds"] == 52 * 7 * 86_400, "{added}");
     let complete = |listed: &Value| {
         Some(
             listed[0]["id"]
@@ -232,6 +233,9 @@ pub async fn diagnoses(live: &Live) -> Result<()> {
     let file = live.new_path("bundle.json")?;
     let written = live.shows("support bundle", &["--to-file", &file, "--yes"], "").await?;
     ensure!(written["bytes"] == std::fs::metadata(&file)?.len(), "{written}");
+    let other = live.new_path("bundle.json")?;
+    let written = live.shows("support bundle", &["--to", &other, "-y"], "").await?;
+    ensure!(written["bytes"] == std::fs::metadata(&other)?.len(), "{written}");
     let bundle: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     let name = "the file of headwater support bundle";
     live.printed(|printed| documents::describe(name, &json!({ "about": bundle["about"] }), printed));
@@ -290,7 +294,7 @@ pub async fn recovery_kits(live: &Live) -> Result<()> {
     Ok(())
 }
 
-/// `man-pages` and `explain connection`.
+/// `man-pages`, `explain connection` and `explain runbook`.
 pub async fn manuals(live: &Live) -> Result<()> {
     let folder = live.env.new_folder("man")?;
     live.ends(0, &["man-pages", folder.to_str().context("no path")?])
@@ -299,6 +303,13 @@ pub async fn manuals(live: &Live) -> Result<()> {
     ensure!(page.contains(".SH EXAMPLES"), "{page}");
     let explained = live.shows("explain connection", &[], "").await?;
     ensure!(explained.to_string().contains("HEADWATER_SERVICE"), "{explained}");
+    for (case, has_all) in [("", true), ("bad-write", false)] {
+        let steps = live.prints("explain runbook", case, "").await?.to_string();
+        ensure!(
+            steps.contains("headwater undo") && steps.contains("cluster recover") == has_all,
+            "{steps}"
+        );
+    }
     Ok(())
 }
 

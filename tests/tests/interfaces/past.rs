@@ -72,6 +72,17 @@ pub async fn read(live: &Live, command: &str, arguments: &str) -> Result<Value> 
             }
         }
     }
+    // Whether other changes share a second with an incident depends on timing.
+    for incident in listed
+        .get_mut("incidents")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        if let Some(Value::Array(left)) = incident.get_mut("left") {
+            left.clear();
+        }
+    }
     live.printed(|printed| documents::describe(&format!("headwater {command}"), &listed, printed));
     Ok(value)
 }
@@ -246,7 +257,7 @@ pub async fn rewound(live: &Live, history: &History) -> Result<()> {
         let plan = read(live, "rewind --dry-run", &format!("{back} {options}")).await?;
         ensure!(counts(&plan) == wanted, "{options}: {plan}");
     }
-    let deleted = format!("{back} --to-uri-file {file} --only deleted");
+    let deleted = format!("shop --ns-include past.people --at {before} --to-uri-file {file} --only deleted");
     live.says(2, &format!("rewind {deleted}")).await?;
     ensure!(
         people.count_documents(doc! {}).await? == 6,

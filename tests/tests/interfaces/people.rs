@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::documents;
 use crate::live::Live;
+use crate::past::each;
 
 /// Other names of commands, with the names that their help shows.
 const ALIASES: [(&str, &str); 2] = [
@@ -53,6 +54,12 @@ pub async fn new_keys(live: &Live) -> Result<()> {
     let arguments = format!("{} bob --role viewer", live.new_path("bob.key")?);
     live.prints("access create --to", &arguments, "").await?;
 
+    for command in ["key new", "encryption new", "access create carol --role viewer"] {
+        let file = live.new_path("new.key")?;
+        live.says(0, &format!("{command} --to-file {file}")).await?;
+        ensure!(std::fs::metadata(&file)?.len() > 0, "{command} wrote no key");
+    }
+
     for all_deployments in [false, true] {
         let request = json!({ "name": "agents", "role": "agent", "all_deployments": all_deployments });
         let created = live.answer("POST /api/v1/access/keys", Some(&request)).await;
@@ -77,6 +84,11 @@ pub async fn alerts(live: &Live) -> Result<()> {
     );
     let status = live.shows("status", &[], "Status").await?;
     ensure!(status["open_alerts"].to_string().contains(id), "{status}");
+    let of_one = live.shows("status", &["gone"], "Status").await?;
+    ensure!(
+        each(&of_one["deployments"], "name") == json!(["gone"]) && !of_one["open_alerts"].to_string().contains(id),
+        "{of_one}"
+    );
     let checked = live.ends(11, &["status", "--check", "--output", "json"]).await?;
     let error: Value = serde_json::from_str(&checked.stderr)?;
     live.printed(|printed| documents::describe("any command that fails", &error, printed));
@@ -284,5 +296,7 @@ pub async fn services(live: &Live) -> Result<()> {
     live.ends(1, &["status", "--key-file", &missing]).await?;
     let table = live.ends(0, &["deployment", "list", "--output", "table"]).await?;
     ensure!(table.stdout.starts_with("NAME"), "{table:?}");
+    let listed: Value = serde_json::from_str(&live.says(0, "deployment list --json").await?.stdout)?;
+    ensure!(each(&listed, "name") == json!(["gone", "shop"]), "{listed}");
     Ok(())
 }

@@ -24,7 +24,7 @@ pub fn configure(headwater: Headwater, store: &str, copy: &Path) -> Headwater {
 }
 
 /// The two ways to name a store and its master keys: by flags, and by a settings file.
-fn store_options(live: &Live, store: &str) -> Result<[String; 2]> {
+pub fn store_options(live: &Live, store: &str) -> Result<[String; 2]> {
     let (keys, config) = (live.env.path().join("master.keys"), live.new_path("store.yaml")?);
     let keys = keys.display();
     std::fs::write(

@@ -354,3 +354,37 @@ pub async fn rules_by_http(live: &Live) -> Result<()> {
     ensure!(guests.count_documents(doc! {}).await? == 1);
     Ok(())
 }
+
+/// A request can leave the collections out, or have them read back.
+pub async fn additions_by_http(live: &Live) -> Result<()> {
+    let start = "POST /api/v1/deployments/shop/restores";
+    let plan = format!("{start}/plan");
+    for skip_collections in [false, true] {
+        let request =
+            json!({ "at": "latest", "to": "archive", "with_users": true, "skip_collections": skip_collections });
+        let planned = live.answer(&plan, Some(&request)).await?;
+        let started = live.answer(start, Some(&request)).await?;
+        live.says(0, &format!("restores cancel {}", started["id"])).await?;
+        for plan in [&planned, &started["plan"]] {
+            let has_orders = plan["namespaces"].to_string().contains("shop.orders");
+            ensure!(has_orders != skip_collections, "{request}: {plan}");
+        }
+    }
+
+    let request =
+        json!({ "at": "latest", "to": { "uri": live.target.uri() }, "include": ["shop.orders"], "verify": true });
+    let planned = live.answer(&plan, Some(&request)).await?;
+    live.require(&plan, "RestorePlan", &planned)?;
+    ensure!(planned["verify"].is_object(), "{planned}");
+    let id = live.answer(start, Some(&request)).await?["id"].to_string();
+    let done = live.prints("restores wait", &id, "Restore").await?;
+    ensure!(done["verification"]["documents"] == 200, "{done}");
+
+    let again = format!(
+        "--at latest shop --ns shop.orders --to-uri {} --drop --yes",
+        live.target.uri()
+    );
+    let done = live.prints("restore --verify", &again, "Restore").await?;
+    ensure!(done["verification"]["verdict"] == "equal", "{done}");
+    Ok(())
+}

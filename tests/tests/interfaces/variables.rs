@@ -57,8 +57,8 @@ fn in_sources(folder: &Path, list: &mut List) -> Result<()> {
 }
 
 fn is_variable(text: &str) -> bool {
-    // A property of connection strings and a prefix such as `AWS_` only look like variables.
-    if text == "TOKEN_RESOURCE" || text.ends_with('_') {
+    // A property of connection strings, an error of WiredTiger and a prefix such as `AWS_` only look like variables.
+    if matches!(text, "TOKEN_RESOURCE" | "WT_TRY_SALVAGE") || text.ends_with('_') {
         return false;
     }
 

@@ -1,21 +1,14 @@
 //! What commands do differently on a terminal: they fit it, show local time, and ask before a protection ends.
 
-use std::process::{Command, Stdio};
-
 use anyhow::{Result, ensure};
 use headwater_tests::{Ended, Headwater};
 
 use crate::setup::case::{Case, fill, says};
 
-/// Runs a command on a terminal of 80 columns in Tokyo, at which nobody answers.
+/// Runs a command on a terminal in Tokyo.
 async fn on_terminal(case: &Case, arguments: &str) -> Result<Ended> {
-    let piped = case.headwater.command(["status"]);
-    let variables = piped.get_envs().filter_map(|(name, value)| Some((name, value?)));
-    let line = format!("stty cols 80; '{}' {arguments}", case.headwater.binary().display());
-
-    let mut script = Command::new("script");
-    script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-    script.envs(variables).env("TZ", "JST-9").stdin(Stdio::null());
+    let mut script = case.headwater.on_terminal(arguments);
+    script.env("TZ", "JST-9");
     Headwater::end(script).await
 }
 

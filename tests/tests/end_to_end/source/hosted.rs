@@ -69,6 +69,7 @@ async fn until_alert(case: &Case, is_open: bool) -> Result<()> {
         .await
 }
 
+/// The real agent names the accounts by `left_out` at the end of its scan, and by `unreadable` in its reports.
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_leave_and_enter_the_backup_with_the_role_that_reads_them() -> Result<()> {
     let case = Case::on("8.0").await?;
