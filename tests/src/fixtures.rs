@@ -11,6 +11,7 @@ pub mod make;
 pub mod open;
 pub mod site;
 pub mod sums;
+pub mod target;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -23,8 +23,8 @@ pub struct Release {
     pub mongodb: &'static str,
 }
 
-/// 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
-pub const RELEASES: [Release; 4] = [
+/// 0.1.0, 0.2.0, 0.3.0, 0.4.0 and 0.5.0.
+pub const RELEASES: [Release; 5] = [
     Release {
         commit: "1ebb938c63ff3b3887251348d9d4bf8a193681a9",
         format: 1,
@@ -43,6 +43,11 @@ pub const RELEASES: [Release; 4] = [
     Release {
         commit: "a457edbb498d831185fd4e2208d854cf072dc4d3",
         format: 4,
+        mongodb: "8.0",
+    },
+    Release {
+        commit: "9e57c5ca27b714e1c7bcd726c3d6ba31ac610973",
+        format: 5,
         mongodb: "8.0",
     },
 ];

@@ -3,9 +3,12 @@
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open, sums};
+use bson::{Document, doc};
+use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open, sums, target};
 use headwater_tests::ports::free_port;
-use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
+use headwater_tests::{Headwater, ReplicaSetSpec, S3, TestEnvironment, s3, until};
+
+use crate::setup::case::says;
 
 /// Unpacks a fixture without starting its daemons.
 async fn unpacked(fixture: &Fixture) -> Result<(TestEnvironment, Facts, Site)> {
@@ -236,6 +239,75 @@ async fn the_objects_of_a_bucket_open() -> Result<()> {
 
         site.start_all().await?;
         holds(&site, &facts).await?;
+    }
+    Ok(())
+}
+
+/// The promotion needs the follower's record, its rules in the store, and the mark at its target.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_is_promoted_and_a_replaced_key_stays_revoked() -> Result<()> {
+    for fixture in Fixture::of_every_release("standby") {
+        let (env, facts, mut site) = unpacked(&fixture).await?;
+        std::fs::copy(env.path().join("first.key"), env.path().join("operator.key"))?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        let commands = site.commands();
+
+        commands.alert("key_file_outdated").await?;
+        for (name, wanted) in [("first.key", 401), ("second.key", 200)] {
+            let key = env.path().join(name);
+            let (status, _) = commands.request("GET /api/v1/status", Some(&key), None).await?;
+            ensure!(status == wanted, "{name} gets {status}");
+        }
+
+        let standby = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+        target::load(standby.client(), env.path()).await?;
+        let last = facts.known.last().context("the fixture has no point in time")?;
+        let promote = format!(
+            "promote default --at {} --to-uri {} --verify --yes",
+            last.at,
+            standby.uri()
+        );
+        says(&commands.run(promote.split(' ')).await?, 0, &["no difference"]).with_context(|| site.logs())?;
+
+        // The source got 20 orders after the last step. The rules keep every second one, and mask its customer.
+        let orders = standby.client().database("shop").collection::<Document>("orders");
+        let masked = doc! { "_id": { "$gte": 2000 }, "customer": { "$not": { "$gte": 0, "$lt": 17 } } };
+        assert_eq!(orders.count_documents(masked).await?, 10);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_slice_and_unreadable_accounts_are_still_known() -> Result<()> {
+    for fixture in Fixture::of_every_release("gaps") {
+        let (env, facts, _) = unpacked(&fixture).await?;
+        env.expect_error("damage: rs/default/rs0/oplog/");
+        // A comparison that has become due would wait for an agent, and hold up the check below.
+        let start = facts.starts[0].clone().with("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
+        let mut site = Site::new(env.path().to_owned(), &[start])?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        let commands = site.commands();
+
+        let checked = commands.run(["verify", "data", "default", "--full"]).await?;
+        says(&checked, 10, &["before they were merged"])?;
+
+        let archive = env.path().join("archive").display().to_string();
+        let with_users = [
+            "restore",
+            "hosted",
+            "--at",
+            "latest",
+            "--with-users",
+            "--to-archive",
+            &archive,
+        ];
+        says(
+            &commands.run(with_users).await?,
+            12,
+            &["users and roles: the backup lacks them"],
+        )?;
     }
     Ok(())
 }

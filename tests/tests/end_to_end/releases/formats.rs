@@ -9,7 +9,7 @@ use headwater_host::{Host, Kv};
 use headwater_tests::fixtures::Fixture;
 
 /// The releases that wrote the fixtures.
-const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 /// Only an upgrade and a long restore in an immutable bucket write these. The fixtures have their layouts under the plain names.
 const WITHOUT_FIXTURE: [&str; 2] = [
     "release.<revision>",
