@@ -10,14 +10,14 @@ use std::time::Duration;
 use headwater_host::memory::MemoryDisk;
 use headwater_host::{Host, Kv, Serve, Transport};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::command::Command;
 use crate::plan::levels;
 use crate::raft::error::ControlError;
 use crate::raft::mail::ProposerMessage;
 use crate::raft::members::Members;
-use crate::raft::node::{Metrics, Node, leader_without_quorum, leads};
+use crate::raft::node::{Metrics, Node, leads};
 use crate::raft::serve;
 use crate::raft::settings::Settings;
 use crate::raft::wire::SubmitAnswer;
@@ -47,13 +47,11 @@ pub struct RaftFigures {
     pub waiting: u64,
 }
 
-/// How long a command is offered to one leader after another: enough for several elections.
+/// How long a command is offered to one leader after another: enough for several elections. Slow disks extend
+/// this limit and the next one.
 const FORWARD_PATIENCE: Duration = Duration::from_secs(10);
 /// How long one leader may take to answer a forwarded command, before a leader is looked for again.
 const FORWARD_ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-/// A leader that a majority has not answered for so long counts as none, in milliseconds: the others may have elected
-/// another one by now.
-const PARTITIONED_MS: u64 = 3_000;
 /// The pause before a command is offered again.
 const FORWARD_PAUSE: Duration = Duration::from_millis(50);
 
@@ -125,13 +123,14 @@ impl Control {
     pub async fn submit_to_leader(&self, command: Command) -> Result<Response, ControlError> {
         self.check_level(&command)?;
 
+        let activity = &self.members.activity;
         let deadline = Instant::now() + FORWARD_PATIENCE;
         // The error at the deadline. It becomes `Unknown` once a leader may have got the command.
         let mut error = ControlError::NoLeader;
         loop {
             if self.is_partitioned() {
                 // A command submitted here would wait in a log that no other member follows.
-                if Instant::now() >= deadline {
+                if activity.is_past(deadline) {
                     return Err(error);
                 }
                 sleep(FORWARD_PAUSE).await;
@@ -144,18 +143,19 @@ impl Control {
                 other => return other.map(|(response, _)| response),
             };
             if let Some(leader) = leader {
-                match timeout(FORWARD_ANSWER_TIMEOUT, self.members.forward(leader, &command)).await {
-                    Ok(Ok(SubmitAnswer::Done(response, index))) => {
+                let forwarded = self.members.forward(leader, &command);
+                match activity.within(FORWARD_ANSWER_TIMEOUT, forwarded).await {
+                    Some(Ok(SubmitAnswer::Done(response, index))) => {
                         // The caller wants to see the effect in the state of this node.
-                        let _ = timeout_at(deadline, self.wait_until_applied(index)).await;
+                        activity.until(deadline, self.wait_until_applied(index)).await;
                         return Ok(response);
                     }
-                    Ok(Ok(SubmitAnswer::NotLeader(_))) => {}
-                    Ok(Ok(SubmitAnswer::Unknown)) | Ok(Err(_)) | Err(_) => error = ControlError::Unknown,
+                    Some(Ok(SubmitAnswer::NotLeader(_))) => {}
+                    Some(Ok(SubmitAnswer::Unknown) | Err(_)) | None => error = ControlError::Unknown,
                 }
             }
 
-            if Instant::now() >= deadline {
+            if activity.is_past(deadline) {
                 return Err(error);
             }
             sleep(FORWARD_PAUSE).await;
@@ -222,7 +222,7 @@ impl Control {
 
     /// Whether this member leads, but has had no answer from a majority for so long that it can commit nothing.
     fn is_partitioned(&self) -> bool {
-        leader_without_quorum(&self.metrics, PARTITIONED_MS)
+        self.members.keep_alive.is_partitioned(&self.metrics)
     }
 
     /// The leader, as far as it is known here.
@@ -306,7 +306,8 @@ impl Control {
     }
 
     /// Stands for election without waiting for the election timeout, because the leader `lost` has ended. The `supporters` have
-    /// lower numbers than this member, and are a majority only together with it, so that none of them wins first.
+    /// lower numbers than this member, and are a majority only together with it, so that none of them wins first. Returns
+    /// once the candidacy is stored, or has failed. Repeating it starts no further election.
     pub async fn replace_leader(&self, lost: NodeId, supporters: &[NodeId]) {
         self.members.replace_leader(lost, supporters).await;
     }

@@ -379,7 +379,7 @@ impl FailureDetector {
                 // Together with this node, these are the smallest majority.
                 let supporters = &refused[..voters.len() / 2];
                 control.replace_leader(leader, supporters).await;
-                // The election needs a moment to show, and a second one would disturb it.
+                // If a supporter could not be asked, the next attempt waits for a round of pings.
                 tokio::time::sleep(PING_EVERY).await;
             };
             self.election.push(election.boxed_local());

@@ -20,6 +20,7 @@ use openraft::{AnyError, ErrorSubject, ErrorVerb, StorageIOError};
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;
+use super::activity::Activity;
 use super::records::EntryRecord;
 use crate::codec::format_1::raft_shapes as shapes;
 use crate::codec::{self, CodecError, Shape, Stored};
@@ -85,11 +86,16 @@ impl Stored for Identity {
 pub(crate) struct Disk {
     kv: Arc<dyn Kv>,
     host: Host,
+    pub activity: Arc<Activity>,
 }
 
 impl Disk {
-    pub(crate) fn new(host: &Host, kv: Arc<dyn Kv>) -> Self {
-        Disk { kv, host: host.clone() }
+    pub(crate) fn new(host: &Host, kv: Arc<dyn Kv>, activity: Arc<Activity>) -> Self {
+        Disk {
+            kv,
+            host: host.clone(),
+            activity,
+        }
     }
 
     /// Ensures that the disk belongs to `node`; an empty one is given to it. Returns whether the disk was empty.
@@ -130,7 +136,7 @@ impl Disk {
     }
 
     pub(crate) async fn flush(&self) -> Result<(), DiskError> {
-        Ok(self.kv.flush().await?)
+        Ok(self.activity.flushing(self.kv.flush()).await?)
     }
 
     /// The entries of `range` that exist.

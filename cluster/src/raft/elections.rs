@@ -1,158 +1,301 @@
-//! Decides when this member may stand for election.
+//! Decides when this member stands for election. Every candidacy begins here, but for the one that founds a cluster.
 //!
-//! This version of openraft has no pre-vote: a member that hears no leader raises its term at every timeout. If the others can
-//! call it although it cannot call them, as behind a one-sided firewall, its answers then depose every leader that they elect.
-//! So a member that has stood once stands again only after a majority has answered it.
+//! openraft's own timer is off, since it knows nothing of disks: it starts elections faster than slow ones store the votes. It
+//! has no pre-vote either. If the others can call a member that cannot call them, as behind a one-sided firewall, that member would
+//! raise its term at every timeout, and its answers would depose every leader that they elect.
+//!
+//! So no member stands while another voter is storing a vote. A follower stands once when its leader falls silent, and after that
+//! only if a majority answers it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use headwater_host::Transport;
-use openraft::ServerState;
+use futures::future::join_all;
+use headwater_host::{Entropy, Host, Transport};
+use openraft::error::Fatal;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::network::Peer;
+use super::activity::Activity;
+use super::network::{CallError, Peer};
 use super::settings::Settings;
-use super::wire::{Kind, VoteAnswer, VoteCall};
-use super::{Raft, Vote};
+use super::wire::{Kind, STORING_VOTE, VoteAnswer, VoteCall};
+use super::{LogId, Membership, Raft, Vote, leader_of};
 use crate::records::nodes::NodeId;
 
-/// A reason not to stand for election.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Pause {
-    /// This member led until a moment ago, and another shall have the first chance.
-    Yielding,
-    /// It hands its leadership over.
-    HandingOver,
-    /// No majority has answered it since it last stood.
-    NoMajority,
+/// A member whose log is behind waits so many of the longest timeouts more. Within a term, the higher number wins over the longer
+/// log, so the two would defeat each other for ever if they stood together.
+const TIMEOUTS_IF_BEHIND: u32 = 2;
+
+/// What a probe has shown of a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Voter {
+    Ready { last: Option<LogId> },
+    StoringVote,
+    Silent,
 }
 
-/// Switches Raft's election timer off while there is any [`Pause`].
+/// What a member can expect of a candidacy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Prospect {
+    /// It would reach no majority, or disturb an election that is under way.
+    Futile,
+    /// Another voter has a longer log.
+    Behind,
+    Good,
+}
+
+/// The election timer of a member.
 pub(crate) struct Elections {
     raft: Raft,
     node: NodeId,
     transport: Arc<dyn Transport>,
+    entropy: Arc<dyn Entropy>,
+    activity: Arc<Activity>,
     heartbeat: Duration,
-    /// The longest election timeout.
-    timeout: Duration,
-    pauses: Mutex<BTreeSet<Pause>>,
-    /// The end of [`Pause::Yielding`].
+    shortest_timeout: Duration,
+    /// This is also the lease of a leader: for so long after its last call, a follower refuses its vote to others.
+    longest_timeout: Duration,
+    /// When a leader last called.
+    last_heard: Mutex<Instant>,
+    /// Until then, the others have the first chance.
     yields_until: Mutex<Instant>,
-    has_yielded: Notify,
+    is_handing_over: AtomicBool,
+    /// The vote that this member had when it last stood. The candidacy may still wait for the disk.
+    stood_after: Mutex<Option<Vote>>,
 }
 
 impl Elections {
-    pub(crate) fn new(raft: Raft, node: NodeId, settings: &Settings) -> Self {
+    pub(crate) fn new(raft: Raft, host: &Host, node: NodeId, activity: Arc<Activity>, settings: &Settings) -> Self {
         Elections {
             raft,
             node,
             transport: settings.transport.clone(),
-            heartbeat: Duration::from_millis(settings.heartbeat_ms),
-            timeout: Duration::from_millis(settings.election_max_ms),
-            pauses: Mutex::default(),
+            entropy: host.entropy.clone(),
+            activity,
+            heartbeat: settings.heartbeat(),
+            shortest_timeout: Duration::from_millis(settings.election_min_ms),
+            longest_timeout: Duration::from_millis(settings.election_max_ms),
+            last_heard: Mutex::new(Instant::now()),
             yields_until: Mutex::new(Instant::now()),
-            has_yielded: Notify::new(),
+            is_handing_over: AtomicBool::new(false),
+            stood_after: Mutex::default(),
         }
     }
 
-    pub(crate) fn pause(&self, reason: Pause) {
-        let mut pauses = self.pauses.lock();
-        pauses.insert(reason);
-        self.raft.runtime_config().elect(false);
+    /// Records the call of a leader when it arrives, since Raft may not get to it for seconds.
+    pub(crate) fn hear(&self, leader: Vote) {
+        if leader >= self.activity.vote() {
+            *self.last_heard.lock() = Instant::now();
+        }
     }
 
-    pub(crate) fn resume(&self, reason: Pause) {
-        let mut pauses = self.pauses.lock();
-        pauses.remove(&reason);
-        self.raft.runtime_config().elect(pauses.is_empty());
+    /// While this member hands its leadership over, its timer starts no election.
+    pub(crate) fn set_handing_over(&self, is_handing_over: bool) {
+        self.is_handing_over.store(is_handing_over, Ordering::Relaxed);
     }
 
     /// Leaves the next election to the others, for so many of the longest election timeouts.
     pub(crate) fn yield_for(&self, timeouts: u32) {
-        *self.yields_until.lock() = Instant::now() + timeouts * self.timeout;
-        self.pause(Pause::Yielding);
-        self.has_yielded.notify_one();
+        *self.yields_until.lock() = Instant::now() + timeouts * self.longest_timeout;
     }
 
-    /// Begins and ends the pauses that depend on time and on other members, until Raft ends.
+    /// Stands without waiting for the timer, if this member still follows the leader of `followed`. Otherwise an election is
+    /// under way or over, and another would only disturb it.
+    pub(crate) async fn stand_against(&self, followed: Vote) -> Result<(), Fatal<u64>> {
+        let is_new = *self.stood_after.lock() != Some(followed);
+        if is_new && followed.is_committed() {
+            self.stand(followed).await?;
+        }
+        Ok(())
+    }
+
+    /// Stands, unless the vote is no longer `vote`.
+    async fn stand(&self, vote: Vote) -> Result<(), Fatal<u64>> {
+        if self.activity.vote() == vote {
+            *self.stood_after.lock() = Some(vote);
+            self.raft.trigger().elect().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the timer until Raft ends. Each new vote starts it again.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::select! {
-            biased;
-            () = self.pause_after_candidacies() => {}
-            () = self.end_yielding() => {}
-        }
-    }
-
-    async fn end_yielding(&self) {
+        let mut votes = self.activity.watch_vote();
         loop {
-            self.has_yielded.notified().await;
-            let deadline = *self.yields_until.lock();
-            sleep_until(deadline).await;
-
-            // If it has yielded again meanwhile, a notification is waiting.
-            let latest = self.yields_until.lock();
-            if *latest == deadline {
-                self.resume(Pause::Yielding);
-            }
-        }
-    }
-
-    async fn pause_after_candidacies(&self) {
-        let mut metrics = self.raft.server_metrics();
-        let mut last_candidacy = None;
-        loop {
-            let candidacy =
-                metrics.wait_for(|now| now.state == ServerState::Candidate && Some(now.vote) != last_candidacy);
-            let Ok(vote) = candidacy.await.map(|now| now.vote) else {
+            let vote = *votes.borrow_and_update();
+            let turn = tokio::select! {
+                biased;
+                _ = votes.changed() => continue,
+                turn = self.until_turn(vote) => turn,
+            };
+            if turn.is_err() || self.stand(vote).await.is_err() {
                 return;
-            };
-            last_candidacy = Some(vote);
-
-            self.pause(Pause::NoMajority);
-            while !self.reaches_majority().await {
-                sleep(self.heartbeat).await;
             }
-            self.resume(Pause::NoMajority);
         }
     }
 
-    /// Calls the other voters, and returns as soon as a majority has answered.
-    async fn reaches_majority(&self) -> bool {
-        let membership = self.raft.server_metrics().borrow().membership_config.clone();
-        let others = membership.voter_ids().filter(|voter| *voter != self.node.0);
-        let mut probes: FuturesUnordered<_> = others.map(|voter| self.probe(voter)).collect();
+    /// Returns when a member with this vote should stand.
+    async fn until_turn(&self, vote: Vote) -> Result<(), Fatal<u64>> {
+        match leader_of(&vote) {
+            Some(leader) if leader == self.node => std::future::pending().await,
+            Some(_) => self.until_leader_is_silent().await,
+            None => self.until_election_has_failed().await,
+        }
+    }
 
-        let mut reached = BTreeSet::from([self.node.0]);
-        while !is_majority(&reached, membership.membership().get_joint_config()) {
-            let Some(answered) = probes.next().await else {
-                return false;
+    async fn until_leader_is_silent(&self) -> Result<(), Fatal<u64>> {
+        let silence = self.longest_timeout + self.random_timeout();
+        let deadline = || *self.last_heard.lock() + silence;
+        loop {
+            sleep_until(deadline()).await;
+            if deadline() > Instant::now() {
+                continue;
+            }
+
+            if self.may_stand().await? && !self.has_election_begun().await && deadline() <= Instant::now() {
+                return Ok(());
+            }
+            sleep(self.heartbeat).await;
+        }
+    }
+
+    async fn has_election_begun(&self) -> bool {
+        // The silent leader takes all of this time, so it is no more than the longest round trip that is supported.
+        let others = self.probe_voters(self.heartbeat * 2 / 3).await;
+        others.values().any(|voter| *voter == Voter::StoringVote)
+    }
+
+    /// An election has failed if a timeout passes in which it could have ended.
+    async fn until_election_has_failed(&self) -> Result<(), Fatal<u64>> {
+        loop {
+            let may_stand = self.may_stand().await?;
+            let began = Instant::now();
+            let prospect = if may_stand {
+                self.present_prospect().await
+            } else {
+                Prospect::Futile
             };
-            reached.extend(answered);
+
+            let timeout = match prospect {
+                Prospect::Futile => {
+                    sleep(self.heartbeat).await;
+                    continue;
+                }
+                Prospect::Behind => self.random_timeout() + TIMEOUTS_IF_BEHIND * self.longest_timeout,
+                Prospect::Good => self.random_timeout(),
+            };
+            sleep_until(began + timeout).await;
+
+            if self.present_prospect().await != Prospect::Futile && self.may_stand().await? {
+                return Ok(());
+            }
         }
-        true
     }
 
-    /// Returns `voter` if it answers. The call asks for a vote in term 0, which changes nothing and which every release knows.
-    async fn probe(&self, voter: u64) -> Option<u64> {
-        let call = VoteCall {
-            vote: (&Vote::default()).into(),
-            last: None,
-        };
+    /// Whether this member votes, and does not yield. Raft answers once it has stored all that came before.
+    async fn may_stand(&self) -> Result<bool, Fatal<u64>> {
+        let node = self.node.0;
+        let is_voter = self
+            .raft
+            .with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|id| id == node));
+        let is_voter = is_voter.await?;
+
+        let yields = self.is_handing_over.load(Ordering::Relaxed) || Instant::now() < *self.yields_until.lock();
+        Ok(is_voter && !yields)
+    }
+
+    fn random_timeout(&self) -> Duration {
+        let span_ms = (self.longest_timeout - self.shortest_timeout).as_millis() as u64;
+        self.shortest_timeout + Duration::from_millis(self.entropy.number() % span_ms)
+    }
+
+    async fn present_prospect(&self) -> Prospect {
+        // Ample, since a voter that seems silent may keep this member from standing.
+        let others = self.probe_voters(2 * self.heartbeat).await;
+        let own_last = self.raft.data_metrics().borrow().last_log;
+        let membership = self.raft.server_metrics().borrow().membership_config.clone();
+        prospect(self.node, own_last, &others, membership.membership())
+    }
+
+    async fn probe_voters(&self, patience: Duration) -> BTreeMap<u64, Voter> {
+        let membership = self.raft.server_metrics().borrow().membership_config.clone();
+        let voters = membership.voter_ids().filter(|id| *id != self.node.0);
+        let probes = voters.map(async |id| (id, self.probe(id, patience).await));
+        join_all(probes).await.into_iter().collect()
+    }
+
+    async fn probe(&self, voter: u64, patience: Duration) -> Voter {
         let peer = Peer::new(self.transport.clone(), voter);
-        let answer = peer.call::<VoteAnswer>(Kind::Vote, &call, self.timeout).await;
-        answer.is_ok().then_some(voter)
+        match peer.call(Kind::Vote, &VoteCall::probe(), patience).await {
+            Ok(VoteAnswer { last, .. }) => Voter::Ready {
+                last: last.map(LogId::from),
+            },
+            Err(CallError::Refused { reason, .. }) if reason == STORING_VOTE => Voter::StoringVote,
+            Err(_) => Voter::Silent,
+        }
+    }
+}
+
+fn prospect(own: NodeId, own_last: Option<LogId>, others: &BTreeMap<u64, Voter>, membership: &Membership) -> Prospect {
+    let mut ready = BTreeSet::from([own.0]);
+    let mut is_behind = false;
+    for (id, voter) in others {
+        match voter {
+            Voter::Ready { last } => {
+                ready.insert(*id);
+                is_behind |= *last > own_last;
+            }
+            Voter::StoringVote => return Prospect::Futile,
+            Voter::Silent => {}
+        }
+    }
+
+    if !is_majority(&ready, membership) {
+        Prospect::Futile
+    } else if is_behind {
+        Prospect::Behind
+    } else {
+        Prospect::Good
     }
 }
 
 /// While the membership changes, there are two sets of voters, and a leader needs a majority of each.
-fn is_majority(members: &BTreeSet<u64>, voter_sets: &[BTreeSet<u64>]) -> bool {
+pub(crate) fn is_majority(members: &BTreeSet<u64>, membership: &Membership) -> bool {
+    let voter_sets = membership.get_joint_config();
     voter_sets
         .iter()
         .all(|voters| 2 * voters.intersection(members).count() > voters.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    fn last(index: u64) -> Option<LogId> {
+        Some(LogId::new(CommittedLeaderId::new(1, 1), index))
+    }
+
+    #[test]
+    fn a_member_stands_only_with_a_majority_and_while_nobody_stores_a_vote() {
+        let three = Membership::new(vec![BTreeSet::from([1, 2, 3])], ());
+        let with = |second, third| prospect(NodeId(1), last(5), &[(2, second), (3, third)].into(), &three);
+        let ready = |index| Voter::Ready { last: last(index) };
+
+        assert_eq!(with(ready(5), Voter::Silent), Prospect::Good);
+        assert_eq!(with(ready(4), ready(6)), Prospect::Behind);
+        assert_eq!(with(Voter::Silent, Voter::Silent), Prospect::Futile);
+        assert_eq!(with(ready(5), Voter::StoringVote), Prospect::Futile);
+    }
+
+    #[test]
+    fn a_change_of_the_members_needs_a_majority_of_both_sets() {
+        let changing = Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])], ());
+        assert!(!is_majority(&[1, 2].into(), &changing));
+        assert!(is_majority(&[1, 2, 4].into(), &changing));
+    }
 }

@@ -90,6 +90,19 @@ impl LogStore {
         self.disk.flush().await
     }
 
+    async fn store_vote(&self, vote: &Vote) -> Result<(), DiskError> {
+        let activity = &self.disk.activity;
+        let is_same_candidate = activity.vote().leader_id == vote.leader_id;
+        self.disk.write(vec![put(VOTE, &VoteRecord::from(vote))?])?;
+        activity.set_vote(*vote);
+
+        // That the candidate has won is no promise: a member that loses this learns it again, and the first entry flushes it.
+        if is_same_candidate {
+            return Ok(());
+        }
+        activity.storing_vote(self.disk.flush()).await
+    }
+
     async fn append_entries(&self, entries: &[EntryRecord]) -> Result<(), DiskError> {
         let Some(first) = entries.first() else { return Ok(()) };
         let before = match self.disk.last_entry()? {
@@ -168,20 +181,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let written = match put(VOTE, &VoteRecord::from(vote)) {
-            Ok(op) => self.write_flushed(vec![op]).await,
-            Err(error) => Err(error),
-        };
+        let written = self.store_vote(vote).await;
         self.disk.or_stop(ErrorSubject::Vote, ErrorVerb::Write, written)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         let vote = self.disk.get::<VoteRecord>(VOTE);
         let vote = self.disk.or_stop(ErrorSubject::Vote, ErrorVerb::Read, vote)?;
-        Ok(vote.map(|vote| {
+        let vote = vote.map(|vote| {
             let committed = vote.committed && !self.has_resigned;
             Vote::from(VoteRecord { committed, ..vote })
-        }))
+        });
+
+        self.disk.activity.set_vote(vote.unwrap_or_default());
+        Ok(vote)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {

@@ -13,15 +13,16 @@ use headwater_host::{Host, Transport};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{BasicNode, ChangeMembers, ServerState};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::elections::{Elections, Pause};
+use super::activity::Activity;
+use super::elections::Elections;
 use super::error::ControlError;
+use super::keep_alive::KeepAlive;
 use super::network::{CallError, Peer};
 use super::runtime::within;
-use super::settings::Settings;
 use super::wire::{Kind, SubmitAnswer};
-use super::{Raft, TypeConfig};
+use super::{Raft, TypeConfig, leader_of};
 use crate::command::Command;
 use crate::records::nodes::NodeId;
 
@@ -42,27 +43,18 @@ type ChangeResult = Result<ClientWriteResponse<TypeConfig>, RaftError<u64, Clien
 
 /// Changes the membership and the leader, and calls other members.
 pub(crate) struct Members {
-    raft: Raft,
-    host: Host,
-    node: NodeId,
-    elections: Arc<Elections>,
-    transport: Arc<dyn Transport>,
+    pub raft: Raft,
+    pub host: Host,
+    pub node: NodeId,
+    pub activity: Arc<Activity>,
+    pub elections: Arc<Elections>,
+    pub keep_alive: Arc<KeepAlive>,
+    pub transport: Arc<dyn Transport>,
     /// Without a heartbeat for so long, the others may vote for a new leader.
-    lease: Duration,
+    pub lease: Duration,
 }
 
 impl Members {
-    pub(crate) fn new(raft: Raft, host: Host, node: NodeId, elections: Arc<Elections>, settings: &Settings) -> Self {
-        Members {
-            raft,
-            host,
-            node,
-            elections,
-            transport: settings.transport.clone(),
-            lease: Duration::from_millis(settings.election_max_ms),
-        }
-    }
-
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
         self.transport.clone()
     }
@@ -154,13 +146,13 @@ impl Members {
     async fn change(&self, change: impl Future<Output = ChangeResult>) -> Result<(), ControlError> {
         let slow =
             || "no majority of the nodes agreed in time; check `headwater cluster status`, and try again".to_owned();
-        match within(&self.host, timeout(CHANGE_PATIENCE, change)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
+        match within(&self.host, self.activity.within(CHANGE_PATIENCE, change)).await {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
                 leader: to.leader_id.map(NodeId),
             }),
-            Ok(Err(error)) => Err(ControlError::Membership(error.to_string())),
-            Err(_) => Err(ControlError::Membership(slow())),
+            Some(Err(error)) => Err(ControlError::Membership(error.to_string())),
+            None => Err(ControlError::Membership(slow())),
         }
     }
 
@@ -173,19 +165,35 @@ impl Members {
     /// stand first, and then this member. It wins, because within a term openraft prefers the higher number. If its log
     /// is behind, a supporter wins after the election timeout.
     pub(crate) async fn replace_leader(&self, lost: NodeId, supporters: &[NodeId]) {
-        let asked = try_join_all(supporters.iter().map(|member| self.ask_to_stand(member.0))).await;
-        let leader = self.raft.metrics().borrow().current_leader;
-        if asked.is_ok() && leader == Some(lost.0) {
+        let followed = self.activity.vote();
+        if leader_of(&followed) == Some(lost) {
+            let asked = try_join_all(supporters.iter().map(|member| self.ask_to_stand(member.0))).await;
             // An error means that this member has ended.
-            let _ = within(&self.host, self.raft.trigger().elect()).await;
+            if asked.is_err()
+                || within(&self.host, self.elections.stand_against(followed))
+                    .await
+                    .is_err()
+            {
+                return;
+            }
         }
+
+        // The metrics name the lost leader until the new vote is stored.
+        let mut metrics = self.raft.server_metrics();
+        let is_shown = metrics.wait_for(|metrics| metrics.current_leader != Some(lost.0));
+        self.activity.within(ELECTION_PATIENCE, is_shown).await;
     }
 
     /// Lets this member lead again, some time after [`Members::disable_elections`].
     pub(crate) fn enable_elections(&self) {
-        self.raft.runtime_config().heartbeat(true);
         self.elections.yield_for(TIMEOUTS_AFTER_HANDOVER);
-        self.elections.resume(Pause::HandingOver);
+        self.set_handing_over(false);
+    }
+
+    fn set_handing_over(&self, is_handing_over: bool) {
+        self.elections.set_handing_over(is_handing_over);
+        self.keep_alive.set_enabled(!is_handing_over);
+        self.raft.runtime_config().heartbeat(!is_handing_over);
     }
 
     /// This version of openraft cannot transfer leadership. So the leader sends no heartbeats until the others may
@@ -198,8 +206,7 @@ impl Members {
             return;
         }
 
-        self.elections.pause(Pause::HandingOver);
-        self.raft.runtime_config().heartbeat(false);
+        self.set_handing_over(true);
         sleep(self.lease).await;
 
         for other in others {
@@ -210,6 +217,6 @@ impl Members {
 
         let stepped_down = metrics.wait_for(|metrics| metrics.state != ServerState::Leader);
         // If none leads in time, the others elect a leader once this process has ended.
-        let _ = timeout(ELECTION_PATIENCE, stepped_down).await;
+        self.activity.within(ELECTION_PATIENCE, stepped_down).await;
     }
 }

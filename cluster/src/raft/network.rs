@@ -10,6 +10,8 @@ use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{BasicNode, OptionalSend};
 
+use super::activity::FLUSH_PATIENCE;
+use super::keep_alive::KeepAlive;
 use super::records::VoteRecord;
 use super::wire::{self, Answer, AppendAnswer, AppendCall, ImageCall, Kind, VoteAnswer, VoteCall};
 use super::{Snapshot, TypeConfig, Vote};
@@ -18,8 +20,17 @@ use crate::codec::{CodecError, Stored};
 /// How long to wait before an unreachable peer is called again.
 const BACKOFF: Duration = Duration::from_millis(250);
 
-/// Makes a [`Peer`] for every member.
-pub(crate) struct Network(pub Arc<dyn Transport>);
+/// Makes a [`Link`] to every member.
+pub(crate) struct Network {
+    pub transport: Arc<dyn Transport>,
+    pub keep_alive: Arc<KeepAlive>,
+}
+
+/// The way by which Raft calls a peer. Each call gives the peer time to flush it.
+pub(crate) struct Link {
+    peer: Peer,
+    keep_alive: Arc<KeepAlive>,
+}
 
 /// Another member, which this one calls.
 pub(crate) struct Peer {
@@ -40,10 +51,13 @@ pub(crate) enum CallError {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Peer;
+    type Network = Link;
 
-    async fn new_client(&mut self, id: u64, _: &BasicNode) -> Peer {
-        Peer::new(self.0.clone(), id)
+    async fn new_client(&mut self, id: u64, _: &BasicNode) -> Link {
+        Link {
+            peer: Peer::new(self.transport.clone(), id),
+            keep_alive: self.keep_alive.clone(),
+        }
     }
 }
 
@@ -86,15 +100,24 @@ impl From<CallError> for StreamingError<TypeConfig, Fatal<u64>> {
     }
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl Link {
+    async fn call<A: Stored>(&self, kind: Kind, call: &impl Stored, option: RPCOption) -> Result<A, CallError> {
+        self.peer.call(kind, call, option.hard_ttl() + FLUSH_PATIENCE).await
+    }
+}
+
+impl RaftNetwork<TypeConfig> for Link {
     async fn append_entries(
         &mut self,
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let answer: AppendAnswer = self
-            .call(Kind::Append, &AppendCall::from(&call), option.hard_ttl())
-            .await?;
+        let append = AppendCall::from(&call);
+        let answer: AppendAnswer = tokio::select! {
+            biased;
+            answer = self.call(Kind::Append, &append, option) => answer?,
+            () = self.keep_alive.until_lost(self.peer.id, call.vote) => return Err(CallError::Late(self.peer.id).into()),
+        };
         Ok(answer.into())
     }
 
@@ -103,7 +126,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         call: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let answer: VoteAnswer = self.call(Kind::Vote, &VoteCall::from(&call), option.hard_ttl()).await?;
+        let answer: VoteAnswer = self.call(Kind::Vote, &VoteCall::from(&call), option).await?;
         Ok(answer.into())
     }
 
@@ -123,7 +146,8 @@ impl RaftNetwork<TypeConfig> for Peer {
         let answer: VoteRecord = tokio::select! {
             biased;
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            answer = self.call(Kind::Image, &call, option.hard_ttl()) => answer?,
+            answer = self.call(Kind::Image, &call, option) => answer?,
+            () = self.keep_alive.while_leading(self.peer.id, vote) => return Err(CallError::Late(self.peer.id).into()),
         };
         Ok(SnapshotResponse::new(answer.into()))
     }

@@ -15,14 +15,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::Raft;
+use super::activity::Activity;
 use super::disk::Disk;
 use super::elections::Elections;
 use super::error::ControlError;
+use super::keep_alive::KeepAlive;
 use super::log_store::LogStore;
 use super::mail::{ProposerMessage, ReplySender};
 use super::members::Members;
 use super::network::Network;
-use super::runtime::within;
+use super::runtime::{spawn_vital, within};
 use super::serve::Server;
 use super::settings::Settings;
 use super::state_machine::StateMachine;
@@ -55,7 +57,8 @@ impl Node {
 
     async fn start_within(host: &Host, kv: Arc<dyn Kv>, id: NodeId, settings: Settings) -> Result<Node, ControlError> {
         let failed = |error: &dyn std::fmt::Display| ControlError::Start(error.to_string());
-        let disk = Disk::new(host, kv);
+        let activity = Arc::new(Activity::new(settings.heartbeat()));
+        let disk = Disk::new(host, kv, activity.clone());
         disk.identify(id).await.map_err(|error| failed(&error))?;
         let mut machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
         let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
@@ -69,17 +72,24 @@ impl Node {
 
         let state = machine.watch();
         let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);
-        let network = Network(settings.transport.clone());
+        let keep_alive = Arc::new(KeepAlive::new(id, activity.clone(), &settings));
+        let network = Network {
+            transport: settings.transport.clone(),
+            keep_alive: keep_alive.clone(),
+        };
         let raft = Raft::new(id.0, config, network, log, machine)
             .await
             .map_err(|error| failed(&error))?;
 
-        let elections = Arc::new(Elections::new(raft.clone(), id, &settings));
+        let elections = Arc::new(Elections::new(raft.clone(), host, id, activity.clone(), &settings));
         if has_resigned {
             // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
             elections.yield_for(1);
         }
-        let election_task = host.spawn(elections.clone().run());
+        let timers = [
+            spawn_vital(host, elections.clone().run()),
+            spawn_vital(host, keep_alive.clone().run(raft.metrics())),
+        ];
 
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
@@ -91,9 +101,20 @@ impl Node {
         let server = Server {
             raft: raft.clone(),
             host: host.clone(),
+            activity: activity.clone(),
+            elections: elections.clone(),
             mailbox: sender.downgrade(),
         };
-        let members = Members::new(raft.clone(), host.clone(), id, elections, &settings);
+        let members = Members {
+            raft: raft.clone(),
+            host: host.clone(),
+            node: id,
+            activity,
+            elections,
+            keep_alive,
+            transport: settings.transport.clone(),
+            lease: Duration::from_millis(settings.election_max_ms),
+        };
 
         let proposer = Proposer {
             raft,
@@ -103,7 +124,7 @@ impl Node {
             settings,
             deferred: None,
             disk,
-            _election_task: election_task,
+            _timers: timers,
         };
         proposer.spawn(host);
 
@@ -123,6 +144,7 @@ fn config(settings: &Settings) -> openraft::Config {
         heartbeat_interval: settings.heartbeat_ms,
         election_timeout_min: settings.election_min_ms,
         election_timeout_max: settings.election_max_ms,
+        enable_elect: false,
         install_snapshot_timeout: settings.image_timeout_ms,
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.entries_between_images),
@@ -180,15 +202,6 @@ pub(crate) fn leads(metrics: &Metrics) -> bool {
     metrics.borrow().state == ServerState::Leader
 }
 
-/// Whether `metrics` show a leader of several members that a majority has not answered for more than `patience_ms`.
-/// This version of openraft does not step down by itself.
-pub(crate) fn leader_without_quorum(metrics: &Metrics, patience_ms: u64) -> bool {
-    let metrics = metrics.borrow();
-    let several = metrics.membership_config.voter_ids().count() > 1;
-    let silent_ms = metrics.millis_since_quorum_ack.unwrap_or_default();
-    several && metrics.state == ServerState::Leader && silent_ms > patience_ms
-}
-
 /// The task that submits commands to Raft.
 struct Proposer {
     raft: Raft,
@@ -199,8 +212,8 @@ struct Proposer {
     /// A command that did not fit into the last entry.
     deferred: Option<ProposerMessage>,
     disk: Disk,
-    /// It ends with this task.
-    _election_task: Task<()>,
+    /// The tasks of elections and keep-alives, which end with this one.
+    _timers: [Task<()>; 2],
 }
 
 /// When the runtime shuts down, Raft's task is dropped a few scheduler turns before this one. So this task yields so
@@ -326,9 +339,11 @@ impl Proposer {
         }
 
         let last = self.raft.metrics().borrow().last_log_index;
-        let wait = self.raft.wait(Some(self.settings.submit_timeout));
-        let applied = wait.applied_index_at_least(last, "before a raise of the level").await;
-        applied.map_err(|_| ControlError::Unknown)?;
+        let wait = self.raft.wait(None);
+        let applied = wait.applied_index_at_least(last, "before a raise of the level");
+        let Some(Ok(_)) = self.disk.activity.within(self.settings.submit_timeout, applied).await else {
+            return Err(ControlError::Unknown);
+        };
 
         let response = crate::apply(&mut State::clone(&self.state.borrow()), command);
         Ok(response.is_refused().then(|| (response, last.unwrap_or_default())))
@@ -337,12 +352,12 @@ impl Proposer {
     /// Writes one entry, and returns the responses and its index. After `Unknown`, the entry may or may not take effect.
     async fn write(&self, commands: Vec<Command>) -> Result<(Vec<Response>, u64), ControlError> {
         let write = self.raft.client_write(commands);
-        match tokio::time::timeout(self.settings.submit_timeout, write).await {
-            Ok(Ok(written)) => Ok((written.data, written.log_id.index)),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
+        match self.disk.activity.within(self.settings.submit_timeout, write).await {
+            Some(Ok(written)) => Ok((written.data, written.log_id.index)),
+            Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
                 leader: to.leader_id.map(NodeId),
             }),
-            Ok(Err(_)) | Err(_) => Err(ControlError::Unknown),
+            Some(Err(_)) | None => Err(ControlError::Unknown),
         }
     }
 

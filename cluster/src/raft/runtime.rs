@@ -11,11 +11,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::{DetachedTask, Entropy, Exit, ExitReason, Host, Spawn, TaskEnded, spawn};
+use headwater_host::{DetachedTask, Entropy, Exit, ExitReason, Host, Spawn, Task, TaskEnded, spawn};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::AsyncOneshotSendExt;
 use rand::RngCore;
 use tokio::sync::oneshot;
+
+use super::activity::FLUSH_PATIENCE;
 
 #[derive(Clone)]
 struct HostHandles {
@@ -25,6 +27,14 @@ struct HostHandles {
 }
 
 impl HostHandles {
+    fn of(host: &Host) -> Self {
+        HostHandles {
+            spawn: host.spawn.clone(),
+            entropy: host.entropy.clone(),
+            exit: host.exit.clone(),
+        }
+    }
+
     /// Ends the process if `work` panics. openraft never checks its timer and replication tasks, and cannot start them again.
     async fn exit_on_panic<T>(self, work: impl Future<Output = T>) -> T {
         let ended = match spawn::caught(work).await {
@@ -46,14 +56,12 @@ tokio::task_local! {
 
 /// Runs `future` so that openraft finds `host`. Everything that uses a `Raft` handle must run in here.
 pub(crate) fn within<F: Future>(host: &Host, future: F) -> impl Future<Output = F::Output> + use<F> {
-    CURRENT_HOST.scope(
-        HostHandles {
-            spawn: host.spawn.clone(),
-            entropy: host.entropy.clone(),
-            exit: host.exit.clone(),
-        },
-        future,
-    )
+    CURRENT_HOST.scope(HostHandles::of(host), future)
+}
+
+/// Starts a task of our own that Raft cannot do without. Like openraft's, it ends the process if it panics.
+pub(crate) fn spawn_vital(host: &Host, work: impl Future<Output = ()> + Send + 'static) -> Task<()> {
+    host.spawn(within(host, HostHandles::of(host).exit_on_panic(work)))
 }
 
 /// The runtime for openraft, which uses the host of the current task.
@@ -147,8 +155,9 @@ impl AsyncRuntime for AppRuntime {
         tokio::time::sleep_until(deadline)
     }
 
+    /// openraft gives an append one heartbeat and a vote one election timeout, which leaves the peer no time to flush either.
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout(duration, future)
+        tokio::time::timeout(duration + FLUSH_PATIENCE, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

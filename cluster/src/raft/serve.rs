@@ -1,16 +1,23 @@
-//! Answers calls of peers, by passing them to our Raft.
+//! Answers calls of peers, by passing them to our Raft. Probes and keep-alives are answered here while Raft waits for the disk.
+
+use std::future::ready;
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use headwater_host::{Host, Serve};
 use headwater_model::limits;
 use tokio::sync::{mpsc, oneshot};
 
+use super::activity::Activity;
+use super::elections::Elections;
 use super::error::ControlError;
 use super::mail::{ProposerMessage, Written};
 use super::records::VoteRecord;
 use super::runtime;
-use super::wire::{self, Answer, AppendAnswer, AppendCall, ImageCall, Kind, SubmitAnswer, VoteAnswer, VoteCall};
-use super::{Raft, Snapshot};
+use super::wire::{
+    self, Answer, AppendAnswer, AppendCall, ImageCall, Kind, STORING_VOTE, SubmitAnswer, VoteAnswer, VoteCall,
+};
+use super::{Raft, Snapshot, Vote};
 use crate::codec::{self, CodecError};
 use crate::command::Command;
 use crate::state::State;
@@ -20,6 +27,8 @@ use crate::state::State;
 pub(crate) struct Server {
     pub raft: Raft,
     pub host: Host,
+    pub activity: Arc<Activity>,
+    pub elections: Arc<Elections>,
     pub mailbox: mpsc::WeakSender<ProposerMessage>,
 }
 
@@ -32,7 +41,8 @@ impl Server {
             Some(Kind::Submit) => wire::pack(Kind::Submit, &self.submit(wire::unpack(Kind::Submit, body)?).await),
             Some(Kind::Elect) => {
                 let () = wire::unpack(Kind::Elect, body)?;
-                let elected: Answer<()> = self.raft.trigger().elect().await.map_err(|error| error.to_string());
+                let stood = self.elections.stand_against(self.activity.vote()).await;
+                let elected: Answer<()> = stood.map_err(|error| error.to_string());
                 wire::pack(Kind::Elect, &elected)
             }
             None => {
@@ -46,14 +56,29 @@ impl Server {
     }
 
     async fn append(&self, call: AppendCall) -> Answer<AppendAnswer> {
-        self.raft
-            .append_entries(call.into())
-            .await
-            .map(AppendAnswer::from)
-            .map_err(|error| error.to_string())
+        let leader = Vote::from(call.vote);
+        self.elections.hear(leader);
+
+        let is_keep_alive = call.is_keep_alive() && leader >= self.activity.vote();
+        if is_keep_alive {
+            self.activity.note_slow_disk();
+        }
+
+        // Raft gets the call in either case, since it renews the leader's lease.
+        tokio::select! {
+            biased;
+            answer = self.raft.append_entries(call.into()) => {
+                answer.map(AppendAnswer::from).map_err(|error| error.to_string())
+            }
+            () = ready(()), if is_keep_alive && self.activity.waits_for_disk() => Ok(AppendAnswer::WAITS_FOR_DISK),
+        }
     }
 
     async fn vote(&self, call: VoteCall) -> Answer<VoteAnswer> {
+        if call == VoteCall::probe() && self.activity.is_storing_vote() {
+            return Err(STORING_VOTE.to_owned());
+        }
+
         self.raft
             .vote(call.into())
             .await
@@ -71,6 +96,8 @@ impl Server {
     }
 
     async fn image(&self, call: ImageCall) -> Answer<VoteRecord> {
+        self.elections.hear(call.vote.into());
+
         // The state is decoded here first: within Raft, an unreadable image would end this process.
         codec::decode::<State>(&call.data).map_err(|error| error.to_string())?;
 

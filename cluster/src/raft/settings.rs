@@ -24,10 +24,9 @@ pub struct Settings {
     pub transport: Arc<dyn Transport>,
     /// Milliseconds between a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// How long the leader must be silent before a member stands for election, at the least: ten times as long as a
-    /// slow flush.
+    /// The shortest election timeout: how long a member waits for a leader before it stands itself.
     pub election_min_ms: u64,
-    /// The same, at the most.
+    /// The longest one. A follower first waits so long for the lease of its leader to end.
     pub election_max_ms: u64,
     /// How long a peer may take to install a control image.
     pub image_timeout_ms: u64,
@@ -35,7 +34,7 @@ pub struct Settings {
     pub entries_between_images: u64,
     /// Log entries that are kept behind the image for slow members.
     pub entries_kept: u64,
-    /// How long a command may take before its outcome is unknown.
+    /// How long a command may take before its outcome is unknown, unless disks are slow.
     pub submit_timeout: Duration,
     /// The state before the first command. It is empty, except in [`crate::Control::fork`].
     pub initial: Arc<State>,
@@ -61,6 +60,10 @@ impl Settings {
             submit_timeout: Duration::from_secs(30),
             initial: Arc::default(),
         }
+    }
+
+    pub(crate) fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms)
     }
 }
 

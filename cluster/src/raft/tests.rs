@@ -6,10 +6,12 @@ mod storage;
 mod suite;
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use headwater_host::memory::MemoryDisk;
 use headwater_host::{Exit, ExitReason, Host};
 
+use super::activity::Activity;
 use super::disk::Disk;
 
 /// Records why the process would have ended.
@@ -33,7 +35,11 @@ fn host() -> (Host, Arc<ExitReasons>) {
     )
 }
 
+fn activity() -> Arc<Activity> {
+    Arc::new(Activity::new(Duration::from_millis(100)))
+}
+
 fn disk(platter: &MemoryDisk) -> (Disk, Arc<ExitReasons>) {
     let (host, exits) = host();
-    (Disk::new(&host, Arc::new(platter.open())), exits)
+    (Disk::new(&host, Arc::new(platter.open()), activity()), exits)
 }

@@ -4,7 +4,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 use serde::{Deserialize, Serialize};
 
 use super::records::{EntryRecord, LogIdRecord, MetaRecord, VoteRecord};
-use super::{Entry, LogId, TypeConfig};
+use super::{Entry, LogId, TypeConfig, Vote};
 use crate::codec::format_1::raft_shapes as shapes;
 use crate::codec::{self, CodecError, Shape, Stored};
 use crate::records::response::Response;
@@ -35,6 +35,22 @@ pub(crate) struct AppendCall {
     pub committed: Option<LogIdRecord>,
 }
 
+impl AppendCall {
+    /// An append that says only that the leader of `vote` lives.
+    pub(crate) fn keep_alive(vote: &Vote) -> Self {
+        AppendCall {
+            vote: vote.into(),
+            previous: None,
+            entries: Vec::new(),
+            committed: None,
+        }
+    }
+
+    pub(crate) fn is_keep_alive(&self) -> bool {
+        self.previous.is_none() && self.entries.is_empty() && self.committed.is_none()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendAnswer {
     Success,
@@ -43,11 +59,29 @@ pub(crate) enum AppendAnswer {
     HigherVote(VoteRecord),
 }
 
+impl AppendAnswer {
+    /// The answer to a keep-alive from a follower that waits for its disk. To openraft it says that nothing was appended.
+    pub(crate) const WAITS_FOR_DISK: AppendAnswer = AppendAnswer::Partial(None);
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteCall {
     pub vote: VoteRecord,
     pub last: Option<LogIdRecord>,
 }
+
+impl VoteCall {
+    /// Asks for a vote in term 0, which changes nothing and which every release knows.
+    pub(crate) fn probe() -> Self {
+        VoteCall {
+            vote: (&Vote::default()).into(),
+            last: None,
+        }
+    }
+}
+
+/// The reason with which a member refuses a probe while it flushes a vote.
+pub(crate) const STORING_VOTE: &str = "it is storing a vote";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteAnswer {

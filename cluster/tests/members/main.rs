@@ -7,4 +7,5 @@ mod chaos;
 mod kill;
 mod process;
 mod single;
+mod slow_disks;
 mod three;

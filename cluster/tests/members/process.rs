@@ -2,14 +2,18 @@
 //! flushed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use headwater_cluster::{Command, Control, ControlError, Key, NodeId, Response, Settings};
-use headwater_host::memory::{MemoryDisk, MemoryNetwork};
-use headwater_host::{Exit, ExitReason, Host, Spawn};
+use headwater_host::memory::{MemoryDisk, MemoryKv, MemoryNetwork};
+use headwater_host::{Entropy, Exit, ExitReason, Host, Kv, KvError, Op, Pair, Spawn};
 use headwater_model::KeyRole;
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
 
 /// The tasks of one process.
 struct Tasks {
@@ -35,6 +39,48 @@ impl Exit for ExitReasons {
     }
 }
 
+struct Seeded(Mutex<StdRng>);
+
+impl Entropy for Seeded {
+    fn fill(&self, bytes: &mut [u8]) {
+        self.0.lock().unwrap().fill_bytes(bytes);
+    }
+}
+
+/// A disk whose flushes take time.
+pub struct DelayedKv {
+    pub kv: MemoryKv,
+    pub flush_ms: Arc<AtomicU64>,
+}
+
+impl Kv for DelayedKv {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.kv.get(key)
+    }
+
+    fn range(&self, range: Range<&[u8]>, limit: usize) -> Result<Vec<Pair>, KvError> {
+        self.kv.range(range, limit)
+    }
+
+    fn last(&self, range: Range<&[u8]>) -> Result<Option<Pair>, KvError> {
+        self.kv.last(range)
+    }
+
+    fn write(&self, batch: Vec<Op>) -> Result<(), KvError> {
+        self.kv.write(batch)
+    }
+
+    fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
+        let kv = self.kv.clone();
+        let delay = Duration::from_millis(self.flush_ms.load(Ordering::Relaxed));
+        async move {
+            tokio::time::sleep(delay).await;
+            kv.flush().await
+        }
+        .boxed()
+    }
+}
+
 pub struct Member {
     pub control: Control,
     pub exits: Arc<ExitReasons>,
@@ -43,6 +89,11 @@ pub struct Member {
 
 /// Starts a member on `disk`.
 pub async fn start(disk: &MemoryDisk, node: NodeId, settings: Settings) -> Result<Member, ControlError> {
+    start_on(Arc::new(disk.open()), node, settings, rand::random()).await
+}
+
+/// Starts a member whose election timeouts follow from `seed`.
+pub async fn start_on(kv: Arc<dyn Kv>, node: NodeId, settings: Settings, seed: u64) -> Result<Member, ControlError> {
     let real = Host::real().unwrap();
     let tasks = Arc::new(Tasks {
         spawn: real.spawn.clone(),
@@ -52,9 +103,10 @@ pub async fn start(disk: &MemoryDisk, node: NodeId, settings: Settings) -> Resul
     let host = Host {
         spawn: tasks.clone(),
         exit: exits.clone(),
+        entropy: Arc::new(Seeded(Mutex::new(StdRng::seed_from_u64(seed)))),
         ..real
     };
-    let control = Control::start(&host, Arc::new(disk.open()), node, settings).await?;
+    let control = Control::start(&host, kv, node, settings).await?;
     Ok(Member { control, exits, tasks })
 }
 

@@ -1,20 +1,18 @@
 //! A single member, which is what a fresh installation is.
 
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
 use headwater_cluster::levels::Level;
 use headwater_cluster::trash::{Requester, TrashCommand};
 use headwater_cluster::{Command, Control, ControlError, NodeId, Response, Retention, Settings, State, codec};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::real::SledKv;
-use headwater_host::{ExitReason, FlushLimit, Host, Kv, KvError, Op, Pair};
+use headwater_host::{ExitReason, FlushLimit, Host, Kv, KvError};
 use headwater_model::Feature;
 
-use crate::process::{ExitReasons, add_key, key, start};
+use crate::process::{DelayedKv, ExitReasons, add_key, key, start};
 
 const NODE: NodeId = NodeId(1);
 
@@ -222,54 +220,22 @@ async fn open(folder: &tempfile::TempDir, host: &Host) -> Arc<dyn Kv> {
     panic!("the folder is still in use: {last:?}");
 }
 
-/// A disk whose flushes never return after some moment.
-struct Stalling {
-    kv: Arc<dyn Kv>,
-    stalled: Arc<AtomicBool>,
-}
-
-impl Kv for Stalling {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.kv.get(key)
-    }
-
-    fn range(&self, range: Range<&[u8]>, limit: usize) -> Result<Vec<Pair>, KvError> {
-        self.kv.range(range, limit)
-    }
-
-    fn last(&self, range: Range<&[u8]>) -> Result<Option<Pair>, KvError> {
-        self.kv.last(range)
-    }
-
-    fn write(&self, batch: Vec<Op>) -> Result<(), KvError> {
-        self.kv.write(batch)
-    }
-
-    fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
-        if self.stalled.load(Ordering::SeqCst) {
-            std::future::pending().boxed()
-        } else {
-            self.kv.flush()
-        }
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_flush_that_never_ends_ends_the_process() {
-    let (exits, stalled) = (Arc::new(ExitReasons::default()), Arc::new(AtomicBool::new(false)));
+    let (exits, flush_ms) = (Arc::new(ExitReasons::default()), Arc::new(AtomicU64::new(0)));
     let host = Host {
         exit: exits.clone(),
         ..Host::real().unwrap()
     };
-    let kv = Arc::new(Stalling {
-        kv: Arc::new(MemoryDisk::new().open()),
-        stalled: stalled.clone(),
+    let kv = Arc::new(DelayedKv {
+        kv: MemoryDisk::new().open(),
+        flush_ms: flush_ms.clone(),
     });
     let kv = Arc::new(FlushLimit::new(kv, host.exit.clone()));
     let control = Control::start(&host, kv, NODE, Settings::single(NODE)).await.unwrap();
     control.submit(add_key(1)).await.unwrap();
     assert_eq!(*exits.0.lock().unwrap(), []);
-    stalled.store(true, Ordering::SeqCst);
+    flush_ms.store(u64::MAX, Ordering::SeqCst);
     assert!(control.submit(add_key(2)).await.is_err(), "nothing is acknowledged");
     tokio::time::sleep(Duration::from_secs(60)).await;
     let reasons = exits.0.lock().unwrap().clone();

@@ -154,7 +154,7 @@ async fn members_that_were_all_isolated_elect_a_leader_once_two_reach_each_other
 
 #[tokio::test(start_paused = true)]
 async fn an_unreachable_leader_that_steps_down_while_it_writes_is_not_elected_again() {
-    /// Each member draws its timeout once, so one may always be the first to stand.
+    /// With a fixed timeout, one member is always the first to stand.
     fn with_timeout<const MS: u64>(settings: Settings) -> Settings {
         Settings {
             election_min_ms: MS,

@@ -18,7 +18,7 @@ struct OnSled;
 
 async fn open(kv: Arc<dyn Kv>) -> (LogStore, StateMachine) {
     // The reason of an exit is recorded, so that a failure shows it.
-    let disk = Disk::new(&super::host().0, kv);
+    let disk = Disk::new(&super::host().0, kv, super::activity());
     let machine = StateMachine::open(&disk, Default::default()).unwrap();
     // The logs of these tests have gaps and are purged beyond what was applied; `storage` tests what is demanded
     // instead.
