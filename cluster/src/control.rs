@@ -225,6 +225,11 @@ impl Control {
         self.members.keep_alive.is_partitioned(&self.metrics)
     }
 
+    /// Whether the disk of this member hangs. [`Control::state`] and [`Control::leader`] then stay as they were.
+    pub fn disk_hangs(&self) -> bool {
+        self.members.activity.disk_hangs()
+    }
+
     /// The leader, as far as it is known here.
     pub fn leader(&self) -> Option<NodeId> {
         let leader = self.metrics.borrow().current_leader.map(NodeId);

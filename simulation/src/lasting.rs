@@ -258,6 +258,9 @@ impl<'a> Phase<'a> {
             trace::mark("lasting: slow disk");
             parts.obstacles.slow_down(machine, *flush_ms);
         }
+        for machine in &faults.hung_disks {
+            parts.obstacles.slow_down(machine, u32::MAX.into());
+        }
         for (from, to) in &faults.cut_links {
             parts.network.interrupt(from, to);
         }

@@ -32,6 +32,7 @@ const ROUTINE_EVERY: Duration = Duration::from_secs(15);
 /// How one need is probed.
 enum Probe {
     Stores(Vec<Arc<dyn Objects>>),
+    Disk,
     MasterKey(MasterKeyId),
     Copy(Rc<CopyProbe>),
     /// The cluster has a copy that the settings of this daemon lack.
@@ -46,6 +47,8 @@ impl Probe {
     async fn run(self, ctx: &NodeContext, effort: Effort) -> Finding {
         match self {
             Probe::Stores(stores) => reach::stores(ctx, &stores, effort).await,
+            Probe::Disk if ctx.control.disk_hangs() => Finding::Failed("an fsync does not end".to_owned()),
+            Probe::Disk => Finding::Proved,
             Probe::MasterKey(master) => reach::master_key(ctx, &ctx.control.state(), &master).await,
             Probe::Copy(copy) => copy.run(ctx, effort).await,
             Probe::UnknownCopy => Finding::Failed("store.copies of this daemon does not have it".to_owned()),
@@ -56,7 +59,7 @@ impl Probe {
     /// Whether it runs while all is well. A single daemon has nobody to hand work to, and an idle one leaves targets alone.
     fn is_routine(&self, daemons: usize) -> bool {
         match self {
-            Probe::MasterKey(_) | Probe::UnknownCopy => true,
+            Probe::Disk | Probe::MasterKey(_) | Probe::UnknownCopy => true,
             Probe::Stores(_) | Probe::Copy(_) => daemons > 1,
             Probe::Target { is_own_work, .. } => daemons > 1 && *is_own_work,
         }
@@ -96,7 +99,10 @@ impl Supervised for AbilityMonitor {
 impl AbilityMonitor {
     /// Everything that any work of the cluster needs now.
     fn probes(&self, state: &State) -> BTreeMap<Need, Probe> {
-        let mut probes = BTreeMap::from([(Need::Store, Probe::Stores(self.stores.clone()))]);
+        let mut probes = BTreeMap::from([
+            (Need::Store, Probe::Stores(self.stores.clone())),
+            (Need::Disk, Probe::Disk),
+        ]);
         for wrapped in state
             .deployments
             .values()

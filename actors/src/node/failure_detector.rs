@@ -145,9 +145,14 @@ impl Peers {
             .collect()
     }
 
-    /// The leader, if it is this node or exchanges pings with it. Raft also knows a leader whose messages only arrive here.
+    /// The leader, if it is this node or exchanges pings with it, and the control state of this node follows it. Raft also names a
+    /// leader whose messages only arrive here, and the last one before this node's disk began to hang.
     pub fn reached_leader(&self) -> Option<NodeId> {
         let ctx = &self.member.ctx;
+        if ctx.control.disk_hangs() {
+            return None;
+        }
+
         let is_lost = |id: NodeId| self.heartbeats().of(id).is_lost(ctx.tuning.node_timeouts);
         ctx.control.leader().filter(|id| *id == ctx.node || !is_lost(*id))
     }

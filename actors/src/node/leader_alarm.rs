@@ -88,7 +88,15 @@ impl LeaderAlarm {
             .map_or(self.last_checked, |at| at.max(self.last_checked));
 
         let threshold = Duration::from_secs(ctx.tuning.thresholds.node_down_s);
-        let (since, text) = if leader.is_none() && now - self.last_had_leader >= threshold {
+        let is_leaderless = leader.is_none() && now - self.last_had_leader >= threshold;
+        let (since, text) = if is_leaderless && ctx.control.disk_hangs() {
+            let text = format!(
+                "node {} cannot follow a leader, so it would not learn of other alerts: an fsync in its directory does not end. \
+                 Check its disk, and see `headwater cluster status`",
+                ctx.node
+            );
+            (self.last_had_leader, text)
+        } else if is_leaderless {
             let text = format!(
                 "node {} cannot find a leader, so backups are at risk and other alerts may not be sent: start the other \
                  daemons, or check the network between them. If most are permanently lost, see \

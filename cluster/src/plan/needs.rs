@@ -26,7 +26,7 @@ pub fn of_owner(state: &State, set: &ReplicaSetId) -> Needs<Need> {
         .iter()
         .filter(|(_, restore)| restore.replica_set == *set && restore.state == RestoreState::Running);
     Needs {
-        essential: key.into_iter().chain([Need::Store]).collect(),
+        essential: key.into_iter().chain([Need::Store, Need::Disk]).collect(),
         further: restores.map(|(id, _)| Need::Target(*id)).collect(),
     }
 }
@@ -41,7 +41,7 @@ pub fn of_leader(state: &State) -> Needs<Need> {
     let keys = keys.map(|key| Need::MasterKey(key.master.clone()));
     let copies = state.copies.keys().cloned().map(Need::Copy);
     Needs {
-        essential: BTreeSet::from([Need::Store]),
+        essential: BTreeSet::from([Need::Store, Need::Disk]),
         further: keys.chain(copies).collect(),
     }
 }

@@ -105,6 +105,12 @@ impl Activity {
         flushes.running > 0 && (self.heartbeat..FLUSH_PATIENCE).contains(&flushes.since.elapsed())
     }
 
+    /// Whether the present flush has taken too long for a disk that is only slow.
+    pub(crate) fn disk_hangs(&self) -> bool {
+        let flushes = self.flushes.lock();
+        flushes.running > 0 && flushes.since.elapsed() >= FLUSH_PATIENCE
+    }
+
     /// Records a sign that the disk of any member is slow.
     pub(crate) fn note_slow_disk(&self) {
         *self.last_slow.lock() = Some(Instant::now());

@@ -164,9 +164,15 @@ fn a_move_names_the_epoch_it_ends() {
     ));
 }
 
-/// Three nodes that answer, and report this of one need. They have the store, unless that is the need.
+/// Three nodes that answer, and report this of one need. They have the store and their disks, unless that is the need.
 fn reporting(need: &Need, abilities: [Ability; 3]) -> NodeReports {
-    let of_node = |ability| Abilities::from_iter([(Need::Store, Ability::Able), (need.clone(), ability)]);
+    let of_node = |ability| {
+        Abilities::from_iter([
+            (Need::Store, Ability::Able),
+            (Need::Disk, Ability::Able),
+            (need.clone(), ability),
+        ])
+    };
     NodeReports {
         abilities: (1..).map(NodeId).zip(abilities.map(of_node)).collect(),
         ..all_well()

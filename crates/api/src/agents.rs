@@ -78,6 +78,9 @@ impl Ingest {
         reply.deployments.retain(|order| request.covers(&order.deployment));
         reply.trials.retain(|order| request.covers(&order.deployment));
         reply.probes.retain(|order| request.covers(&order.deployment));
+
+        // This node would route the agent's data by an outdated control state.
+        reply.is_cut_off |= self.ctx.control.disk_hangs();
         Ok(reply)
     }
 

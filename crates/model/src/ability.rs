@@ -16,6 +16,8 @@ use crate::MasterKeyId;
 pub enum Need {
     /// The store, with the separate ones for oplog and initial syncs.
     Store,
+    /// The disk on which it keeps the control state.
+    Disk,
     /// A master key.
     MasterKey(MasterKeyId),
     /// The second copy of this name.
@@ -32,6 +34,7 @@ impl fmt::Display for Need {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Need::Store => f.write_str("the store"),
+            Need::Disk => f.write_str("its disk"),
             Need::MasterKey(id) => write!(f, "master key {id}"),
             Need::Copy(name) => write!(f, "copy {name}"),
             Need::Target(restore) => write!(f, "the target of restore {restore}"),
@@ -45,6 +48,7 @@ impl From<String> for Need {
     fn from(text: String) -> Need {
         let known = match text.rsplit_once(' ') {
             Some(("the", "store")) => Some(Need::Store),
+            Some(("its", "disk")) => Some(Need::Disk),
             Some(("master key", id)) => MasterKeyId::new(id).ok().map(Need::MasterKey),
             Some(("copy", name)) => Some(Need::Copy(name.to_owned())),
             Some(("the target of restore", number)) => number.parse().ok().map(Need::Target),
@@ -244,6 +248,7 @@ mod tests {
     fn a_need_is_read_from_its_text() {
         for need in [
             Need::Store,
+            Need::Disk,
             Need::MasterKey(MasterKeyId::new("k-1").unwrap()),
             Need::Copy("vault".to_owned()),
             Need::Target(7),

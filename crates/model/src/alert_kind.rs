@@ -132,7 +132,7 @@ kinds! {
     NodeDown = "node_down", Error, Cluster, Nodes,
         "a node of the cluster does not answer";
     NodeUnable = "node_unable", Warning, Cluster, Nodes,
-        "a daemon lacks the store, a master key or a second copy, which another one has";
+        "a daemon lacks the store, its disk, a master key or a second copy, which another one has";
     Damage = "damage", Critical, Deployment, Checks,
         "stored data is damaged";
     HistoryDiffers = "history_differs", Critical, Cluster, Stores,

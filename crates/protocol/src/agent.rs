@@ -132,7 +132,7 @@ pub struct OrdersReply {
     /// Sources to probe regularly, since an agent has trouble with them. The agent reports its ability for each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<DeploymentOrder>,
-    /// Whether the daemon has not reached the leader, so that these orders may be outdated. Another daemon may reach it.
+    /// Whether the daemon does not reach or follow the leader, so that what it knows may be outdated. Another daemon may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cut_off: bool,
 }

@@ -10,8 +10,8 @@ use rand::seq::{IteratorRandom, SliceRandom};
 use crate::network::Peer;
 use crate::obstacles::{Obstacle, Service};
 
-/// The slowest flush with which elections must end, in milliseconds.
-const FLUSH_MAX_MS: u64 = 2_000;
+/// The slowest flush with which elections must end, in milliseconds: two fsyncs of two seconds each.
+const FLUSH_MAX_MS: u64 = 4_000;
 /// The greatest error of a clock, in milliseconds. A hardware clock in local time is hours off.
 const CLOCK_ERROR_MAX_MS: i64 = 3 * 3_600_000;
 
@@ -33,6 +33,8 @@ pub struct LastingFaults {
     pub obstacles: BTreeMap<(Peer, Service), Obstacle>,
     /// The machines with slow disks, each with the time of a flush in milliseconds.
     pub slow_disks: BTreeMap<Peer, u64>,
+    /// The machines whose disks hang.
+    pub hung_disks: BTreeSet<Peer>,
     /// The links that carry nothing: from, to.
     pub cut_links: BTreeSet<(Peer, Peer)>,
     /// The machines with wrong clocks, each with the error in milliseconds.
@@ -61,6 +63,9 @@ impl LastingFaults {
         if rng.gen_bool(0.25) {
             let slow = some_of(rng, &layout.daemons, 0.7).into_iter();
             faults.slow_disks = slow.map(|daemon| (daemon, rng.gen_range(100..=FLUSH_MAX_MS))).collect();
+        }
+        if rng.gen_bool(0.15) {
+            faults.hung_disks = some_of(rng, &layout.daemons, 0.4).into_iter().collect();
         }
         let machines = [&layout.daemons[..], &layout.agents].concat();
         if rng.gen_bool(0.35) {
@@ -104,6 +109,7 @@ impl LastingFaults {
 
         self.obstacles
             .retain(|(machine, service), _| !able.contains(machine) || *service == Service::Channel);
+        self.hung_disks.retain(|daemon| !core.contains(daemon));
         core.extend(able);
         self.cut_links
             .retain(|(from, to)| !core.contains(from) || !core.contains(to));
@@ -132,7 +138,9 @@ impl LastingFaults {
         groups.any(|group| {
             let reaches_group = |machine: &Peer| group.iter().all(|daemon| self.are_connected(machine, daemon));
             2 * group.len() > layout.daemons.len()
-                && group.iter().all(reaches_group)
+                && group
+                    .iter()
+                    .all(|daemon| reaches_group(daemon) && !self.hung_disks.contains(daemon))
                 && group.iter().any(|daemon| self.is_able(daemon))
                 && layout
                     .agents
@@ -154,7 +162,7 @@ impl LastingFaults {
 
     /// Whether the daemons may need several elections, or slow ones, before they can move any work.
     pub fn delay_decisions(&self) -> bool {
-        !self.slow_disks.is_empty() || !self.cut_links.is_empty()
+        !self.slow_disks.is_empty() || !self.hung_disks.is_empty() || !self.cut_links.is_empty()
     }
 }
 
