@@ -16,6 +16,7 @@ use futures::future::join_all;
 use headwater_host::{Entropy, Host, Transport};
 use openraft::error::Fatal;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::activity::Activity;
@@ -148,16 +149,28 @@ impl Elections {
 
     async fn until_leader_is_silent(&self) -> Result<(), Fatal<u64>> {
         let silence = self.longest_timeout + self.random_timeout();
-        let deadline = || *self.last_heard.lock() + silence;
+        // A former leader may know of its successor from another member, before that one has called.
+        let mut earliest = Instant::now() + silence;
         loop {
-            sleep_until(deadline()).await;
-            if deadline() > Instant::now() {
-                continue;
-            }
-
-            if self.may_stand().await? && !self.has_election_begun().await && deadline() <= Instant::now() {
+            let heard = *self.last_heard.lock();
+            let deadline = earliest.max(heard + silence);
+            if deadline > Instant::now() {
+                sleep_until(deadline).await;
+            } else if !self.may_stand().await? {
+                sleep(self.heartbeat).await;
+            } else if self.has_election_begun().await {
+                self.until_votes_are_stored().await;
+                // The winner needs a moment to call.
+                earliest = Instant::now() + self.random_timeout();
+            } else if *self.last_heard.lock() == heard {
                 return Ok(());
             }
+        }
+    }
+
+    /// Waits while another voter is storing a vote.
+    pub(crate) async fn until_votes_are_stored(&self) {
+        while self.has_election_begun().await {
             sleep(self.heartbeat).await;
         }
     }
@@ -198,10 +211,12 @@ impl Elections {
     /// Whether this member votes, and does not yield. Raft answers once it has stored all that came before.
     async fn may_stand(&self) -> Result<bool, Fatal<u64>> {
         let node = self.node.0;
-        let is_voter = self
-            .raft
-            .with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|id| id == node));
-        let is_voter = is_voter.await?;
+        // `with_raft_state` would log an error whenever a new vote ends this wait.
+        let (answer, answered) = oneshot::channel();
+        self.raft.external_request(move |state| {
+            let _ = answer.send(state.membership_state.effective().voter_ids().any(|id| id == node));
+        });
+        let is_voter = answered.await.map_err(|_| Fatal::Stopped)?;
 
         let yields = self.is_handing_over.load(Ordering::Relaxed) || Instant::now() < *self.yields_until.lock();
         Ok(is_voter && !yields)
@@ -223,7 +238,18 @@ impl Elections {
     async fn probe_voters(&self, patience: Duration) -> BTreeMap<u64, Voter> {
         let membership = self.raft.server_metrics().borrow().membership_config.clone();
         let voters = membership.voter_ids().filter(|id| *id != self.node.0);
-        let probes = voters.map(async |id| (id, self.probe(id, patience).await));
+        let mut found = self.probe_each(voters.collect(), patience).await;
+
+        // While a silent voter was waited for, another may have begun to stand.
+        if found.values().any(|voter| *voter == Voter::Silent) {
+            found.retain(|_, voter| *voter != Voter::Silent);
+            found = self.probe_each(found.into_keys().collect(), patience).await;
+        }
+        found
+    }
+
+    async fn probe_each(&self, voters: Vec<u64>, patience: Duration) -> BTreeMap<u64, Voter> {
+        let probes = voters.into_iter().map(async |id| (id, self.probe(id, patience).await));
         join_all(probes).await.into_iter().collect()
     }
 

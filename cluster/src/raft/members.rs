@@ -13,9 +13,9 @@ use headwater_host::{Host, Transport};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{BasicNode, ChangeMembers, ServerState};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::activity::Activity;
+use super::activity::{Activity, FLUSH_PATIENCE};
 use super::elections::Elections;
 use super::error::ControlError;
 use super::keep_alive::KeepAlive;
@@ -215,8 +215,17 @@ impl Members {
             }
         }
 
-        let stepped_down = metrics.wait_for(|metrics| metrics.state != ServerState::Leader);
-        // If none leads in time, the others elect a leader once this process has ended.
-        self.activity.within(ELECTION_PATIENCE, stepped_down).await;
+        // If none leads in time, the others elect a leader once this process has ended. Heartbeats that resumed while the
+        // candidate still stores its vote would make the others refuse theirs, so a lease of the patience comes after that.
+        let patience = async {
+            sleep(ELECTION_PATIENCE.saturating_sub(self.lease)).await;
+            let _ = timeout(2 * FLUSH_PATIENCE, self.elections.until_votes_are_stored()).await;
+            sleep(self.lease).await;
+        };
+        tokio::select! {
+            biased;
+            _ = metrics.wait_for(|metrics| metrics.state != ServerState::Leader) => {}
+            () = patience => {}
+        }
     }
 }

@@ -68,6 +68,13 @@ impl Cluster {
             cluster.boot(id).await;
             let added = cluster.control(NodeId(1)).add_voter(id, "", &BTreeSet::new()).await;
             assert!(added.is_ok(), "{}: {added:?}", cluster.case);
+
+            // Like a daemon, a member is ready once it has learned of its vote.
+            let began = Instant::now();
+            while !cluster.control(id).voters().contains(&id) {
+                assert!(began.elapsed() < ELECTION_WITHIN, "{}: member {id} lags", cluster.case);
+                sleep(PING_EVERY).await;
+            }
         }
         cluster
     }
@@ -202,7 +209,7 @@ async fn hand_over_and_restart(seed: u64) {
     let mut cluster = Cluster::drawn(seed).await;
     cluster.assert_stable(NodeId(1)).await;
 
-    cluster.control(NodeId(1)).step_down().await;
+    cluster.control(NodeId(1)).step_down(None).await;
     let leader = cluster.successor(Some(NodeId(1))).await;
     cluster.assert_stable(leader).await;
 

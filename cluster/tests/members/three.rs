@@ -193,6 +193,29 @@ async fn an_unreachable_leader_that_steps_down_while_it_writes_is_not_elected_ag
     assert_ne!(trio.submit(add_key(2)).await.0, quickest);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_learns_of_its_successor_from_a_follower_waits_for_its_call() {
+    let trio = Trio::start(|settings| settings).await;
+    let (former, _) = trio.submit(add_key(0)).await;
+    trio.converge(1).await;
+    for other in [1, 2, 3].into_iter().filter(|id| *id != former.0) {
+        trio.network.interrupt(former.0, other);
+    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let successor = trio.members.values().find(|member| member.control.is_leader()).unwrap();
+    let term = successor.control.led_term();
+    trio.network.heal();
+    trio.network.interrupt(successor.control.node().0, former.0);
+    while trio.members[&former].control.figures().term < term.unwrap() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    // The lease alone lasts longer.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(Some(trio.members[&former].control.figures().term), term);
+}
+
 /// A network over which a call and its answer take 100 ms each, as between continents.
 struct Far(Arc<dyn Transport>);
 
