@@ -43,7 +43,9 @@ impl Machine for ThisMachine {
             stores.push(storage::diagnose_open_store(subject, store, &self.host));
         }
         let master_keys = keys::diagnose_master_keys(subject, &self.settings, data_keys, &self.host);
-        let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
+        let flush = storage::diagnose_flush(subject, &self.settings.dir, &self.host);
+        let (mut found, flush, master_keys) = tokio::join!(join_all(stores), flush, master_keys);
+        found.extend(flush);
         found.extend(master_keys);
         found.push(diagnose_channels(subject, &self.settings));
 

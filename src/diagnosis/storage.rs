@@ -1,5 +1,6 @@
-//! Tests stores, directories and their free space.
+//! Tests stores, directories, their speed and their free space.
 
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::{node, output};
+
+/// From this time of an fsync on, a command takes over two seconds: the leader and a follower each need two of them.
+const SLOW_FSYNC: Duration = Duration::from_millis(500);
 
 /// Tests a store or second copy of a running daemon. Any daemon may become the one that writes a copy.
 pub async fn diagnose_open_store(subject: &str, store: &ProbedStore, host: &Host) -> Diagnosis {
@@ -40,10 +44,7 @@ pub async fn diagnose_closed_store(subject: &str, uri: &StoreUri, host: &Host) -
 
 /// Tests whether this user can write to a directory, or create it.
 pub fn diagnose_directory(subject: &str, directory: &Path, host: &Host) -> Diagnosis {
-    let existing = directory
-        .ancestors()
-        .find(|path| path.exists())
-        .unwrap_or(Path::new("."));
+    let existing = nearest_existing(directory);
     let probe = existing.join(format!(".probe-{:016x}", host.entropy.number()));
     let written = std::fs::write(&probe, "probe").and(std::fs::remove_file(&probe));
 
@@ -58,6 +59,37 @@ pub fn diagnose_directory(subject: &str, directory: &Path, host: &Host) -> Diagn
         )
         .failed("make the daemon's user the owner of this directory, and run this command as that user"),
     }
+}
+
+fn nearest_existing(directory: &Path) -> &Path {
+    directory
+        .ancestors()
+        .find(|path| path.exists())
+        .unwrap_or(Path::new("."))
+}
+
+/// Measures an fsync in the node's directory. `None` if no file can be written there, which other tests explain.
+pub async fn diagnose_flush(subject: &str, directory: &Path, host: &Host) -> Option<Diagnosis> {
+    let own = directory.to_owned();
+    let measure = host.blocking(move || {
+        let mut file = tempfile::tempfile_in(nearest_existing(&own)).ok()?;
+        file.write_all(b"probe").ok()?;
+        let began = Instant::now();
+        Some(file.sync_data().map(|()| began.elapsed()))
+    });
+
+    let diagnosis =
+        |text: String| Diagnosis::new("disk", subject, format!("a flush to {} {text}", directory.display()));
+    let help = "move node.dir to a faster disk: a slow one delays commands and failovers, and one that takes over 2 s may stop them";
+    let Ok(measured) = timeout(Duration::from_secs(DOCTOR_STORE_S), measure).await else {
+        return Some(diagnosis(format!("did not end within {DOCTOR_STORE_S} s")).failed(help));
+    };
+
+    Some(match measured? {
+        Ok(taken) if taken < SLOW_FSYNC => diagnosis(format!("took {} ms", taken.as_millis())),
+        Ok(taken) => diagnosis(format!("took {} ms", taken.as_millis())).warning(help),
+        Err(error) => diagnosis(format!("failed: {error}")).failed("check the disk and its free space"),
+    })
 }
 
 async fn diagnose_store(

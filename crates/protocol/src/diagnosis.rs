@@ -15,8 +15,8 @@ pub struct MachineMarks {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Diagnosis {
-    /// What was tested: `service`, `settings`, `cluster`, `link`, `clock`, `store`, `space`, `keys`, `certificate`,
-    /// `notifications`, `source`, `backup`, `trash` or `alert`.
+    /// What was tested: `service`, `settings`, `cluster`, `link`, `clock`, `store`, `disk`, `space`, `keys`,
+    /// `certificate`, `notifications`, `source`, `backup`, `trash` or `alert`.
     pub test: String,
     /// The node, deployment or replica set that was tested.
     pub subject: String,

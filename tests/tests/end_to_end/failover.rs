@@ -14,6 +14,7 @@ mod checkpoints;
 mod faults;
 mod partitions;
 mod phases;
+mod slow_disks;
 mod storm;
 
 async fn protected(env: &TestEnvironment, source: &ReplicaSet, agents: usize) -> Result<ThreeDaemons> {

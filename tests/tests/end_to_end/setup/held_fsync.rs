@@ -1,7 +1,8 @@
-//! Keeps work from ending before a test has interrupted it, by holding the fsync of its result.
+//! Keeps work from ending before a test has interrupted it, by holding the fsync of its result. Or makes a disk slow.
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use headwater_tests::{Headwater, TestEnvironment};
@@ -34,6 +35,12 @@ impl HeldFsync {
             .with_env("LD_PRELOAD", text(&self.library)?)
             .with_env("HELD_PATH", part)
             .with_env("HELD_WHILE", text(&self.switch)?))
+    }
+
+    /// Like [`HeldFsync::apply_to`], but each fsync is held only for `delay`.
+    pub fn slow_down(&self, headwater: Headwater, part: &str, delay: Duration) -> Result<Headwater> {
+        let headwater = headwater.with_env("HELD_MS", &delay.as_millis().to_string());
+        self.apply_to(headwater, part)
     }
 
     pub fn hold(&self) -> Result<()> {
