@@ -19,6 +19,7 @@ mod recovery_kit;
 mod restore_point;
 mod runtime;
 mod signals;
+mod start;
 mod supplied_keys;
 mod systemd;
 mod unattended;

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use crate::diagnosis::ThisMachine;
 use crate::keys::Keys;
 use crate::master_keys;
+use crate::start::Start;
 use crate::supplied_keys::SuppliedKeys;
 
 /// Pause before a store that did not answer is opened again. The client of a bucket has retried for 30 s by then.
@@ -51,7 +52,13 @@ pub struct Node {
 /// Starts a node. Must be called on a runtime with several threads.
 ///
 /// With `bootstrap`, the first node of `cluster.join` begins the cluster, if the store belongs to none.
-pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluster_key: &str) -> anyhow::Result<Node> {
+pub async fn start_node(
+    settings: &Settings,
+    keys: Keys,
+    bootstrap: bool,
+    cluster_key: &str,
+    start: &Start,
+) -> anyhow::Result<Node> {
     raise_open_files();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"), folder = %settings.dir.display(), store = %settings.store, listen = %settings.listen,
@@ -62,7 +69,9 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     }
 
     let host = Host::real()?;
-    let opened = open_stores(settings, &host).await.context("cannot open the store")?;
+    let opened = open_stores(settings, &host, start)
+        .await
+        .context("cannot open the store")?;
     let key = ClusterKey::new(cluster_key);
     let tls = tls(settings, &host)?;
     let peer_authorities = tls.as_ref().map(|(_, authorities)| authorities);
@@ -76,7 +85,8 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         .cloned()
         .map_or_else(|| ca_certificates::watch(None, &host), Ok);
     let trusted = trusted.map_err(|error| anyhow::anyhow!(error.one_line()))?;
-    let channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
+    let mut channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
+    channels.heartbeat = channels.heartbeat.map(|heartbeat| start.hold_back(heartbeat));
 
     let mut probed_stores = ProbedStore::primaries(&opened);
     for copy in &settings.copies {
@@ -133,12 +143,18 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
 
 /// Opens the stores. A node that has run before waits for a store that does not answer; at a first start the cause is more
 /// likely a mistake in the settings, which the user wants to see at once.
-async fn open_stores(settings: &Settings, host: &Host) -> Result<OpenedStores, StoreError> {
+async fn open_stores(settings: &Settings, host: &Host, start: &Start) -> Result<OpenedStores, StoreError> {
     let has_run = control_directory(&settings.dir).exists();
     loop {
         match open::open(&store_uris(settings), Access::Write, host).await {
-            Err(error @ StoreError::Unavailable { .. }) if has_run => tracing::warn!("waiting for the store: {error}"),
-            opened => return opened,
+            Err(error @ StoreError::Unavailable { .. }) if has_run => {
+                tracing::warn!("waiting for the store: {error}");
+                start.waits_for_store(error.to_string());
+            }
+            opened => {
+                start.has_store();
+                return opened;
+            }
         }
         tokio::time::sleep(STORE_PAUSE).await;
     }

@@ -15,6 +15,7 @@ use crate::cli::global::Global;
 use crate::cli::typed;
 use crate::logging::{self, LogFormat};
 use crate::node::{self, Node};
+use crate::start::{self, Start};
 use crate::{keys, signals, systemd};
 
 /// Run the backup server.
@@ -118,34 +119,41 @@ impl Daemon {
             return Err(error.help("pass the --advertise address of every node with --join"));
         }
 
-        let keys = keys::read_or_create_node_keys(&settings.dir)?;
-        let listen = settings.listen;
-        if !listen.ip().is_loopback() && settings.tls.is_none() {
-            tracing::warn!(%listen, "listening on the network without TLS: keys and data are sent unencrypted; set net.tls");
-        }
-        let admin_key = keys::admin_file(&settings.dir);
-
-        // A start may wait long for other nodes, and the first process of a container ignores signals without a handler.
-        let mut stop = std::pin::pin!(signals::stop_requested());
-        let starting = start(&settings, keys, self.bootstrap);
-        let node = tokio::select! {
-            biased;
-            () = &mut stop => return Ok(()),
-            started = starting => started?,
-        };
-        tracing::info!(admin_key = %admin_key.display(), "the administrator's key is in this file");
-
-        // This runs once the port is open. Readiness does not wait for a leader, or the first of three could not be started.
-        let leave = async {
-            let livez = systemd::livez_urls(listen, node.tls.is_some());
-            systemd::ready_until(stop, &livez, || status_line(&node)).await;
-            tracing::info!("handing over replica sets before shutdown");
-            node.daemon.api.cluster.leave().await;
-        };
-        let served = serve(&node, listen, leave).await;
-        node.daemon.stop().await;
-        served
+        start::watched(&settings, async |start| {
+            run_node(&settings, self.bootstrap, start).await
+        })
+        .await
     }
+}
+
+async fn run_node(settings: &Settings, bootstrap: bool, start: &Start) -> Outcome {
+    let keys = keys::read_or_create_node_keys(&settings.dir)?;
+    let listen = settings.listen;
+    if !listen.ip().is_loopback() && settings.tls.is_none() {
+        tracing::warn!(%listen, "listening on the network without TLS: keys and data are sent unencrypted; set net.tls");
+    }
+    let admin_key = keys::admin_file(&settings.dir);
+
+    // A start may wait long for other nodes, and the first process of a container ignores signals without a handler.
+    let mut stop = std::pin::pin!(signals::stop_requested());
+    let node = tokio::select! {
+        biased;
+        () = &mut stop => return Ok(()),
+        started = start_node(settings, keys, bootstrap, start) => started?,
+    };
+    tracing::info!(admin_key = %admin_key.display(), "the administrator's key is in this file");
+
+    // This runs once the port is open. Readiness does not wait for a leader, or the first of three could not be started.
+    let leave = async {
+        start.complete();
+        let livez = systemd::livez_urls(listen, node.tls.is_some());
+        systemd::ready_until(stop, &livez, || status_line(&node)).await;
+        tracing::info!("handing over replica sets before shutdown");
+        node.daemon.api.cluster.leave().await;
+    };
+    let served = serve(&node, listen, leave).await;
+    node.daemon.stop().await;
+    served
 }
 
 /// What `systemctl status` shows.
@@ -204,9 +212,9 @@ pub fn resolve_from_sources<T, const N: usize>(
 }
 
 /// Starts a node; the failure says why it cannot start.
-pub async fn start(settings: &Settings, keys: keys::Keys, bootstrap: bool) -> Outcome<Node> {
+pub async fn start_node(settings: &Settings, keys: keys::Keys, bootstrap: bool, start: &Start) -> Outcome<Node> {
     let cluster_key = cluster_key(settings).await?;
-    let started = node::start_node(settings, keys, bootstrap, &cluster_key).await;
+    let started = node::start_node(settings, keys, bootstrap, &cluster_key, start).await;
     let node = started.map_err(cannot_start)?;
     if settings.cluster_key.is_some() {
         keys::store_cluster_key(&settings.dir, &cluster_key)?;

@@ -1,6 +1,7 @@
 //! `headwater quickstart`: daemon and agent in one process, which back up one deployment and print each step.
 
 mod setup;
+mod source;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,25 +11,25 @@ use clap::Args;
 use headwater_agent::AgentSettings;
 use headwater_client::client::Access;
 use headwater_client::client::Client;
-use headwater_client::exit::Exit;
-use headwater_client::failure::{CommandError, Outcome};
+use headwater_client::failure::Outcome;
 use headwater_config::Settings;
 use headwater_host::errln;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
-use headwater_protocol::redact;
+use headwater_protocol::admin::{DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cli::global::Global;
 use crate::cli::progress::{LINE_EVERY, Progress};
 use crate::cli::quickstart::setup::Setup;
+use crate::cli::quickstart::source::Proposal;
 use crate::cli::uri::Source;
 use crate::cli::{agent, daemon, typed};
 use crate::local::{self, Local};
 use crate::logging::{self, LogFormat};
 use crate::output::{Format, bytes};
 use crate::restore_point;
+use crate::start::{self, Start};
 use crate::{keys, signals, systemd};
 
 /// Pause between two looks at the state of the backup.
@@ -63,8 +64,14 @@ impl Quickstart {
         logging::start(LogFormat::Text, true);
         crate::unattended::outlive_terminal_and_log();
 
-        let uri = self.source.read()?;
+        // A prompt for the password is no part of the start, and must stay open to Ctrl-C.
+        let uri = self.source.read();
         let settings = self.setup.settings()?;
+        let run = async |start: &Start| self.back_up(&uri?, &settings, start, global.output).await;
+        start::watched(&settings, run).await
+    }
+
+    async fn back_up(&self, uri: &str, settings: &Settings, start: &Start, format: Format) -> Outcome {
         let dir = settings.dir.clone();
         let keys = keys::read_or_create_node_keys(&dir)?;
 
@@ -87,8 +94,9 @@ impl Quickstart {
         let node = tokio::select! {
             biased;
             () = &mut signal => return Ok(()),
-            started = daemon::start(&settings, keys, false) => started?,
+            started = daemon::start_node(settings, keys, false, start) => started?,
         };
+        let source = Proposal::new(&node.daemon.api, &self.name, uri);
 
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
@@ -110,7 +118,8 @@ impl Quickstart {
                     error.message
                 );
             }
-            self.show_progress(&client, &uri, &url, &settings, global.output).await
+            self.show_progress(&client, &source, start, &url, settings, format)
+                .await
         };
 
         let agent = async {
@@ -131,7 +140,8 @@ impl Quickstart {
     async fn show_progress(
         &self,
         client: &Client,
-        uri: &str,
+        source: &Proposal<'_>,
+        start: &Start,
         url: &str,
         settings: &Settings,
         format: Format,
@@ -149,11 +159,11 @@ impl Quickstart {
         ));
         progress.say(&format!("  state    {}", dir.display()));
 
-        let deployment = self.add_or_resume(client, uri, &progress).await?;
+        let deployment = source.add_or_resume(client, &progress).await?;
+        start.complete();
         progress.say(&format!(
             "  source   {} as deployment {}",
-            redact::uri(uri),
-            deployment.name
+            deployment.uri, deployment.name
         ));
         for line in setup::backup_lines(settings, &deployment) {
             progress.say(&line);
@@ -184,34 +194,6 @@ impl Quickstart {
             crate::unattended::print_json(set);
         }
         Ok(())
-    }
-
-    /// Adds the deployment, or continues that of an earlier run: with the new connection string if that leads to the same
-    /// data, else with the former one if both name the same hosts.
-    async fn add_or_resume(&self, client: &Client, uri: &str, progress: &Progress) -> Outcome<DeploymentView> {
-        let request = AddDeployment {
-            name: self.name.clone(),
-            uri: uri.to_owned(),
-            snapshot_interval_seconds: None,
-            encrypt: None,
-            stop_balancer: false,
-            filter: None,
-        };
-        let error: CommandError = match client.post("/api/v1/deployments", &request).await {
-            Err(error) if error.exit == Exit::Conflict => error,
-            outcome => return outcome,
-        };
-
-        let known: DeploymentView = client.get(&format!("/api/v1/deployments/{}", self.name)).await?;
-        let hosts = redact::hosts(uri);
-        if hosts.is_empty() || hosts != redact::hosts(&known.uri) {
-            return Err(error.help("for another source choose another --name, or another --dir"));
-        }
-        progress.say(&format!(
-            "  {} continues with the connection string of its last start: {}",
-            known.name, error.message
-        ));
-        Ok(known)
     }
 
     async fn until_restorable(&self, client: &Client, progress: &mut Progress) -> Outcome<(ReplicaSetStatus, Range)> {
@@ -394,6 +376,9 @@ impl ShownProgress {
 
 #[cfg(test)]
 mod tests {
+    use headwater_client::exit::Exit;
+    use headwater_client::failure::CommandError;
+
     use super::*;
     use crate::cli::status::samples;
 

@@ -7,6 +7,7 @@
 mod clock_jump;
 mod evaluate;
 mod followers;
+mod given_source;
 mod inabilities;
 mod key_files;
 mod plan;
@@ -15,6 +16,7 @@ mod stalls;
 mod stores;
 
 pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, actor_failing, damage, evaluate, stopped};
+pub use given_source::GivenSource;
 pub use plan::plan;
 pub use problem::{Problem, is_all_well, open_problems, state_of};
 pub use stalls::{Progress, ProgressWatch, Standstill, Standstills, stall};

@@ -36,6 +36,7 @@ mod snapshots;
 mod source;
 mod source_guard;
 mod start;
+mod start_alert;
 mod status;
 mod survey;
 mod trash;
@@ -69,6 +70,7 @@ pub use schedule::{Schedules, check_schedule};
 use server::Server;
 pub use snapshots::Snapshots;
 pub use start::{Daemon, Environment, StartError, StartOptions, start};
+pub use start_alert::StartAlert;
 pub use status::StatusViews;
 pub use trash::Trash;
 

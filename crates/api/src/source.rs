@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_backup::replica_set::progress::BackupPosition;
+use headwater_cluster::alerts::GivenSource;
 use headwater_cluster::{Command, ControlError, Deployment};
 use headwater_model::{DeploymentName, Feature, Optime, ReplicaSetId};
 use headwater_node::error::not_found;
@@ -55,10 +56,7 @@ impl Deployments {
 
         let (order, sets) = self.prepare_trial(name, known, &uri).await?;
         let stored = if known.sharding.is_none() { sets.last() } else { None };
-        let tried: Option<SourceTried> = self
-            .router
-            .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
-            .await?;
+        let tried = self.run_trial(order).await?;
         let hosts = source_guard::hosts_of(&uri);
 
         // Read again after the trial: if the trial could not reach the source while the backup still streams, the new
@@ -91,6 +89,37 @@ impl Deployments {
             untried: decision.untried,
             deployment: self.deployment(name).await?,
         })
+    }
+
+    /// Records the source that a quickstart was started with, for the alert that it is not in use; `None` once it is.
+    pub fn set_given_source(&self, given: Option<GivenSource>) {
+        *self.ctx.given_source.lock() = given;
+    }
+
+    /// Whether an agent has ever reached the source of a deployment.
+    pub fn has_backup(&self, name: &DeploymentName) -> bool {
+        !self.ctx.sets_of(name).is_empty()
+    }
+
+    /// Whether an agent of a deployment finds any server at `uri`, even one that refuses it.
+    pub async fn answers_at(&self, name: &DeploymentName, uri: &str) -> bool {
+        let state = self.ctx.control.state();
+        let Some(known) = state.deployments.get(name) else {
+            return false;
+        };
+        let Ok((order, _)) = self.prepare_trial(name, known, uri.trim()).await else {
+            return false;
+        };
+
+        let tried = self.run_trial(order).await.ok().flatten();
+        tried.is_some_and(|tried| !matches!(tried.fault, Some(StreamProblem::Unreachable { .. })))
+    }
+
+    /// What an agent has found; `None` if none answered.
+    async fn run_trial(&self, order: SourceTrial) -> Result<Option<SourceTried>, RequestError> {
+        self.router
+            .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
+            .await
     }
 
     /// The order to try whether the backup can continue at `uri`, and the replica sets that it is about.

@@ -123,6 +123,7 @@ impl Survey {
             failing: views.peers.failing(),
             stores: probed_store::safeties(&views.ctx),
             leader_now_ms: Some(views.peers.leader_now_ms()),
+            given_source: views.ctx.given_source.lock().clone(),
         }
     }
 

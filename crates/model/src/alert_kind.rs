@@ -171,6 +171,10 @@ kinds! {
         "the source changed a collection in a way that this release does not know";
     AccountsUnreadable = "accounts_unreadable", Warning, Deployment, InText,
         "the agent may no longer read the users and roles that earlier snapshots have";
+    SourceIgnored = "source_ignored", Warning, Deployment, InText,
+        "a quickstart was started with a connection string that it does not use";
+    CannotStart = "cannot_start", Error, Cluster, InText,
+        "a daemon or a quickstart cannot begin its work";
     NoLeader = "no_leader", Error, Cluster, InText,
         "a daemon finds no leader that checks the backups";
     Test = "test", Info, Cluster, InText,
@@ -180,7 +184,7 @@ kinds! {
 impl AlertKind {
     /// Whether its alerts enter the control state. The others are only sent to the channels.
     pub fn is_stored(&self) -> bool {
-        !matches!(self, AlertKind::NoLeader | AlertKind::Test)
+        !matches!(self, AlertKind::CannotStart | AlertKind::NoLeader | AlertKind::Test)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use headwater_cluster::alerts::GivenSource;
 use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
 use headwater_host::memory_pool::MemoryPool;
@@ -57,6 +58,8 @@ pub struct NodeContext {
     pub scratch_space: ScratchSpace,
     /// When the last check began that found the control state and the store to share one history.
     pub history_checked: Arc<Mutex<Option<Instant>>>,
+    /// The source that this process was started with, if it is a quickstart whose deployment has not accepted that.
+    pub given_source: Arc<Mutex<Option<GivenSource>>>,
 }
 
 impl NodeContext {
@@ -86,6 +89,7 @@ impl NodeContext {
             read_damage: Arc::default(),
             scratch_space: ScratchSpace::default(),
             history_checked: Arc::default(),
+            given_source: Arc::default(),
         }
     }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use headwater_cluster::{Addresses, Identity, IdentityError, NodeId, Program};
 use headwater_host::{Host, Kv, Transport};
-use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership::ClusterTraces;
 use headwater_store::{ownership, release};
@@ -198,7 +197,7 @@ async fn claim_for(
             ClusterTraces::Of(owner) if owner == identity.cluster => Ok(()),
             ClusterTraces::Of(owner) => Err(ownership::other_owner_error(&owner)),
             ClusterTraces::Unknown => Err(lost_claim_error()),
-            ClusterTraces::None if identity.founder => Err(claim_missing(&identity.cluster)),
+            ClusterTraces::None if identity.founder => Err(ownership::emptied_store_error(&identity.cluster)),
             ClusterTraces::None => Err(ownership::unclaimed_store_error(&identity.cluster)),
         },
         Some(owner) if owner == identity.cluster => Ok(()),
@@ -210,7 +209,7 @@ async fn claim_for(
 /// only its catalogs say so.
 async fn require_free(objects: &dyn Objects) -> Result<(), StoreError> {
     if let Some(owner) = wait_for_owner(objects).await? {
-        return Err(ownership::other_owner_error(&owner));
+        return Err(ownership::taken_store_error(&owner));
     }
 
     loop {
@@ -222,15 +221,6 @@ async fn require_free(objects: &dyn Objects) -> Result<(), StoreError> {
         }
         tokio::time::sleep(JOIN_PAUSE).await;
     }
-}
-
-/// The error for an empty store, given to the founder that claimed a store before: this one was emptied, or it is another one.
-fn claim_missing(cluster: &str) -> StoreError {
-    let detail = format!(
-        "the store is empty, though cluster {cluster} has used its store before: it is not mounted, or it is a \
-         different store. Mount it, or configure the previous store; nothing was written to the empty one"
-    );
-    StoreError::refused(layout::CLAIM, detail)
 }
 
 /// Waits until the store answers, and returns the cluster that owns it.

@@ -228,6 +228,34 @@ pub fn other_owner_error(owner: &str) -> StoreError {
     )
 }
 
+/// The error for a node that would start a new cluster in a store with this claim, as it does after the loss of its directory.
+pub fn taken_store_error(owner: &str) -> StoreError {
+    if is_copy(owner) || cluster_of(owner) != owner {
+        return other_owner_error(owner);
+    }
+
+    StoreError::refused(
+        CLAIM,
+        format!(
+            "the store belongs to another cluster, {owner}, and this node's directory is new. If that cluster has lost its \
+             machines or directories, continue its backups with `headwater cluster recover --store URI --dir DIR`, and start \
+             this process again. If it still runs, join it, or give this one a store of its own"
+        ),
+    )
+}
+
+/// The error for an empty store, given to the founder that claimed a store before: this one was emptied, or it is another one.
+pub fn emptied_store_error(cluster: &str) -> StoreError {
+    StoreError::refused(
+        CLAIM,
+        format!(
+            "the store is empty, though cluster {cluster} has used a store before; nothing was written to the empty one. If \
+             it is not mounted, mount it. If it is a different store, configure the previous one, or move the backups here with \
+             `headwater store move --store OLD_URI --to NEW_URI`. For a new backup in this store, pass another --dir"
+        ),
+    )
+}
+
 /// The error for a node that was given an empty store although its cluster has one already.
 pub fn unclaimed_store_error(cluster: &str) -> StoreError {
     StoreError::refused(

@@ -5,6 +5,8 @@ use headwater_tests::notified::{MAIL_USER, MailServer, MailTls, PAGER_DUTY_KEY, 
 use headwater_tests::{Headwater, TestEnvironment, ThreeDaemons, until};
 use serde_json::Value;
 
+mod starts;
+
 /// Number of messages about the stopped deployment that each channel received.
 fn about_stop(services: &Services, mails: &MailServer) -> Vec<(&'static str, usize)> {
     let count = |service, text: &str| {

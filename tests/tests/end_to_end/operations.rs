@@ -13,6 +13,7 @@ mod every_route;
 mod kubernetes;
 mod manual;
 mod monitoring;
+mod quickstart;
 mod recovery_kit;
 mod standalone;
 mod stopping;

@@ -10,6 +10,7 @@ use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
 use headwater_model::{BackupState, DeploymentName, Phase, ReplicaSetId, redact};
 use serde::{Deserialize, Serialize};
 
+use super::given_source::{self, GivenSource};
 use super::problem::Problem;
 use super::stalls::{self, Progress, Standstills};
 use super::stores::{self, StoreSafety};
@@ -153,6 +154,8 @@ pub struct AlertInputs {
     pub stores: Vec<(String, StoreSafety)>,
     /// The time on the leader's clock, by which the progress of copies is recorded.
     pub leader_now_ms: Option<i64>,
+    /// What this process was started with, if it is a quickstart.
+    pub given_source: Option<GivenSource>,
 }
 
 /// Finds everything that is wrong now. What cannot be seen is left out: [`super::plan()`] leaves the alerts about it as
@@ -183,6 +186,12 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, leader_now_ms));
     found.extend(key_files::problems(state));
+    found.extend(
+        inputs
+            .given_source
+            .iter()
+            .filter_map(|given| given_source::problem(state, given)),
+    );
     found.extend(followers::problems(state, thresholds.follower_behind_s, now_ms));
 
     for set in state.replica_sets.keys() {

@@ -144,6 +144,8 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::ActorFailing
         | AlertKind::UnknownOption
         | AlertKind::AccountsUnreadable
+        | AlertKind::SourceIgnored
+        | AlertKind::CannotStart
         | AlertKind::NoLeader
         | AlertKind::Test
         | AlertKind::Other(_) => None,
