@@ -10,6 +10,9 @@ use crate::records::copies::{Reach, StoreCopy, rank};
 use crate::state::State;
 use crate::times::rfc3339;
 
+/// Maintenance of a copy is due daily. After three days it is late, even if it had to wait for a large snapshot.
+const MAINTENANCE_LATE_MS: i64 = 3 * 86_400_000;
+
 /// The reason of a problem that has lasted for `patience_ms`.
 fn lasting_reason(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Option<String> {
     let (since_ms, reason) = problem.as_ref()?;
@@ -58,8 +61,25 @@ impl StoreCopy {
             });
         }
 
-        let since_ms = waits_since_ms.filter(|since_ms| now_ms - since_ms > COPY_SNAPSHOT_LAG_MAX_MS)?;
-        Some(format!("the snapshots since {} are not copied yet", rfc3339(since_ms)))
+        match waits_since_ms.filter(|since_ms| now_ms - since_ms > COPY_SNAPSHOT_LAG_MAX_MS) {
+            Some(since_ms) => Some(format!("the snapshots since {} are not copied yet", rfc3339(since_ms))),
+            None => self.late_maintenance(&reach, now_ms),
+        }
+    }
+
+    /// Since when a replica set of this copy has had no maintenance, if that is days ago.
+    pub(crate) fn late_maintenance(&self, reach: &Reach, now_ms: i64) -> Option<String> {
+        let oldest_snapshot_ms = reach.restorable_from.map(|from| i64::from(from.seconds()) * 1000);
+        let first_due_ms = oldest_snapshot_ms.map(|at_ms| at_ms.max(self.added_ms));
+        let since_ms = reach.maintained_ms.or(first_due_ms)?;
+
+        let is_late = reach.snapshots > 0 && now_ms - since_ms > MAINTENANCE_LATE_MS;
+        is_late.then(|| {
+            format!(
+                "the copy has not been checked for damage or freed of expired backups since {}",
+                rfc3339(since_ms)
+            )
+        })
     }
 }
 
@@ -90,4 +110,31 @@ pub(crate) fn awaits_oplog(state: &State, set: &ReplicaSetId, incarnation: Incar
     // A copy that stands still must not keep the oplog for ever.
     let oldest_s = u32::try_from(now_ms.saturating_sub(COPY_AWAITED_MS) / 1000).unwrap_or(0);
     Some(ends.min()?.max(Optime::new(Ts::new(oldest_s, 0), 0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maintenance_is_late_three_days_after_the_last_one_or_after_the_first_snapshot() {
+        let copy = StoreCopy {
+            added_ms: 5000,
+            ..StoreCopy::default()
+        };
+        for (maintained_ms, oldest_s, since_ms) in [(Some(9000), 1, 9000), (None, 1, 5000), (None, 7, 7000)] {
+            let reach = Reach {
+                snapshots: 1,
+                maintained_ms,
+                restorable_from: Some(Ts::new(oldest_s, 0)),
+                ..Reach::default()
+            };
+            let is_late = |after_ms| copy.late_maintenance(&reach, since_ms + after_ms).is_some();
+            assert_eq!(
+                [MAINTENANCE_LATE_MS, MAINTENANCE_LATE_MS + 1].map(is_late),
+                [false, true]
+            );
+        }
+        assert_eq!(copy.late_maintenance(&Reach::default(), i64::MAX), None);
+    }
 }

@@ -166,7 +166,7 @@ impl Pair {
         visit(&blocks, &Image::decode(&manifest)?, marks).await
     }
 
-    /// Completes the images of the published catalog from the first store, deletes all others, and empties the packs that are
+    /// Completes these images from the first store, deletes all others, and empties the packs that are
     /// mostly dead. While an image stays damaged, no block is known to be dead.
     pub async fn groom(
         &self,
@@ -220,9 +220,9 @@ impl Pair {
         Ok(())
     }
 
-    /// Deletes the manifests that neither the published catalog nor the first store has.
-    async fn delete_other_images(&self, published: &[ImageRef]) -> Result<(), StoreError> {
-        let newest = published.iter().map(|image| image.incarnation.0).max().unwrap_or(0);
+    /// Deletes the manifests that are neither among `kept` nor in the first store.
+    async fn delete_other_images(&self, kept: &[ImageRef]) -> Result<(), StoreError> {
+        let newest = kept.iter().map(|image| image.incarnation.0).max().unwrap_or(0);
         for incarnation in (1..=newest).map(Incarnation) {
             let stored = self.copy.images(incarnation);
             let listed = stored.list().await?;
@@ -230,7 +230,7 @@ impl Pair {
             let of_first = self.first.images(incarnation).list().await?;
 
             for name in &listed {
-                if of_first.contains(name) || published.iter().any(|image| image.name == *name) {
+                if of_first.contains(name) || kept.iter().any(|image| image.name == *name) {
                     continue;
                 }
                 if unless_immutable(stored.delete(name).await)?.is_none() {

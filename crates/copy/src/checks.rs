@@ -16,7 +16,7 @@ pub struct AskedCheck {
     number: u64,
     pub copy: String,
     pub full: bool,
-    asked_ms: i64,
+    pub asked_ms: i64,
 }
 
 /// The checks that wait or run, for all copies.

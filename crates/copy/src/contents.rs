@@ -38,6 +38,19 @@ pub struct Group {
     pub members: BTreeMap<ReplicaSetId, Snapshot>,
 }
 
+impl Group {
+    /// The image of one member.
+    pub fn image_of(&self, set: &ReplicaSetId) -> Option<&ImageRef> {
+        self.members.get(set)?.image.as_ref()
+    }
+
+    /// When its last member was complete.
+    pub fn completed_ms(&self) -> i64 {
+        let times = self.members.values().filter_map(|snapshot| snapshot.completed_ms);
+        times.max().unwrap_or_default()
+    }
+}
+
 /// Lets a snapshot expire at the later of two times: `own_ms` by the retention of the copy, and `chosen_ms` by a user's choice.
 /// If the user's time wins, `tiers_end_ms` remembers the copy's own, so that the choice can be taken back.
 fn set_expiry(snapshot: &mut Snapshot, own_ms: Option<i64>, chosen_ms: Option<i64>) {

@@ -1,5 +1,6 @@
 //! Deletes the packs and deployments that the published catalog of a copy has given up. An immutable copy rejects the deletion of
-//! young objects, and that holds up only their replica set or deployment.
+//! young objects, and that holds up only their replica set or deployment. So does any other failure: each turn begins after
+//! the one that was served last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +18,15 @@ const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(limits::REJECTED_DEL
 pub struct Deletions {
     resting_sets: BTreeMap<ReplicaSetId, Instant>,
     resting_deployments: BTreeMap<DeploymentName, Instant>,
+    last_set: Option<ReplicaSetId>,
+    last_failed_deployment: Option<DeploymentName>,
+}
+
+/// The keys after `last`, and then those up to it.
+fn in_turn<'a, K: Ord + Clone + 'a>(keys: impl Iterator<Item = &'a K>, last: Option<&K>) -> Vec<K> {
+    let mut keys = Vec::from_iter(keys.cloned());
+    keys.sort_by_key(|key| Some(key) <= last);
+    keys
 }
 
 impl Deletions {
@@ -26,26 +36,30 @@ impl Deletions {
         self.resting_sets.retain(|_, until| *until > now);
         self.resting_deployments.retain(|_, until| *until > now);
 
-        self.delete_packs(objects, state).await?;
-        self.erase_deployment(objects, state).await
+        let deleted = self.delete_packs(objects, state).await;
+        deleted.and(self.erase_deployment(objects, state).await)
     }
 
     async fn delete_packs(&mut self, objects: &dyn Objects, state: &mut State) -> Result<(), StoreError> {
         let mut requests_left = limits::COPY_DELETIONS_PER_TURN;
-        for (set, grooming) in state.grooms.clone().iter() {
-            if grooming.condemned.is_empty() || self.resting_sets.contains_key(set) {
+        for set in in_turn(state.grooms.keys(), self.last_set.as_ref()) {
+            let has_none = state
+                .grooms
+                .get(&set)
+                .is_none_or(|grooming| grooming.condemned.is_empty());
+            if has_none || self.resting_sets.contains_key(&set) {
                 continue;
             }
 
-            let condemned = &mut state.grooms.get_or_default(set).condemned;
+            self.last_set = Some(set.clone());
+            let condemned = &mut state.grooms.get_or_default(&set).condemned;
             delete_oldest(objects, condemned, &mut requests_left).await?;
             if requests_left == 0 {
                 break;
             }
             // Requests were left, so the copy has rejected the deletion of the remaining packs.
             if !condemned.is_empty() {
-                self.resting_sets
-                    .insert(set.clone(), Instant::now() + PAUSE_AFTER_REJECTION);
+                self.resting_sets.insert(set, Instant::now() + PAUSE_AFTER_REJECTION);
             }
         }
         Ok(())
@@ -53,14 +67,15 @@ impl Deletions {
 
     async fn erase_deployment(&mut self, objects: &dyn Objects, state: &mut State) -> Result<(), StoreError> {
         let erasing = &mut state.deletions.erasing;
-        let next = erasing
-            .iter()
-            .find(|(directory, _)| !self.resting_deployments.contains_key(*directory));
+        let next = in_turn(erasing.keys(), self.last_failed_deployment.as_ref())
+            .into_iter()
+            .filter(|directory| !self.resting_deployments.contains_key(directory))
+            .find_map(|directory| erasing.get(&directory).map(|remains| (directory, remains.clone())));
         let Some((directory, remains)) = next else {
             return Ok(());
         };
 
-        let mut eraser = Eraser::new(directory.clone(), remains.clone());
+        let mut eraser = Eraser::new(directory, remains);
         match eraser.step(objects).await {
             Ok(true) => {
                 erasing.remove(&eraser.directory);
@@ -71,7 +86,10 @@ impl Deletions {
                 self.resting_deployments
                     .insert(eraser.directory, Instant::now() + PAUSE_AFTER_REJECTION);
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                self.last_failed_deployment = Some(eraser.directory);
+                return Err(error);
+            }
         }
         Ok(())
     }
@@ -161,6 +179,25 @@ mod tests {
             state.grooms.get_or_default(&set).condemned = packs;
         }
         only_young_packs_stay_and_only_for_a_rest(&objects, state).await;
+    }
+
+    #[tokio::test]
+    async fn deletions_that_fail_hold_up_no_other_replica_set() {
+        let (objects, sets) = immutable_copy();
+        objects.set_hook(|call| match call.method {
+            Method::Delete if call.key.contains("busy/") => Fault::Before(StoreError::refused(call.key, "no right")),
+            _ => Fault::Succeed,
+        });
+        let mut state = State::default();
+        for (set, packs) in sets {
+            state.grooms.get_or_default(&set).condemned = packs;
+        }
+
+        let mut deletions = Deletions::default();
+        for _ in 0..6 {
+            deletions.turn(&objects, &mut state).await.ok();
+        }
+        assert_eq!(objects.contents().len(), 260);
     }
 
     #[tokio::test(start_paused = true)]

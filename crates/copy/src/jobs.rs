@@ -37,6 +37,8 @@ pub struct Job {
     pub objects: Arc<dyn Objects>,
     /// The contents by the newest catalog.
     pub published: Contents,
+    /// The snapshots that wait for their oplog. No catalog lists them yet, but their blocks are live.
+    pub arrived: Vec<Group>,
     /// No other job has it, so the name of a pack is never used twice.
     pub epoch: Epoch,
 }
@@ -123,7 +125,8 @@ impl Job {
             Share::of_days(days, tuning.scrub_schedule.cycle_days)
         };
 
-        let images: Vec<_> = self.published.images(&set).cloned().collect();
+        let arrived = self.arrived.iter().filter_map(|group| group.image_of(&set));
+        let images: Vec<_> = self.published.images(&set).chain(arrived).cloned().collect();
         let work = async {
             let pair = self.open(&set).await?;
             let mut done = Maintained::default();

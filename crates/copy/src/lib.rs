@@ -11,7 +11,7 @@
 //!
 //! A *round* is short: it copies new oplog, and publishes the catalog. A *job* may take hours: it copies the blocks of a
 //! snapshot, or scrubs and grooms. At most one job runs, across many rounds. It is no task of its own, but a future that the
-//! actor polls during each round and during the pause after it.
+//! actor polls during each round and during the pause after it. `queue.rs` chooses the next one.
 
 mod blocks;
 mod catalog;
@@ -21,6 +21,7 @@ mod contents;
 mod deletions;
 mod jobs;
 mod oplog;
+mod queue;
 mod writer;
 
 use std::collections::BTreeMap;

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -31,30 +30,19 @@ use super::checks::{self, AskedCheck};
 use super::claim::claim;
 use super::contents::{Contents, Group};
 use super::deletions::Deletions;
-use super::jobs::{DAY_MS, Done, Job, open_unfenced};
+use super::jobs::{Done, Job, open_unfenced};
 use super::oplog::{Oplogs, Transfer};
+use super::queue::{LastTurn, Upkeep};
 use super::{failure_record, record_all};
-
-/// The pause before a failed job is repeated. Each attempt reads the indexes of all packs.
-const JOB_PAUSE: Duration = Duration::from_secs(30);
 
 /// A job that runs, and the replica set for which it does.
 pub type Running = LocalBoxFuture<'static, (ReplicaSetId, Done)>;
 
-/// The end of a job. These sort by time.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct EndedJob {
-    at: Instant,
-    error: Option<String>,
-}
-
-impl EndedJob {
-    fn now(error: Option<String>) -> EndedJob {
-        EndedJob {
-            at: Instant::now(),
-            error,
-        }
-    }
+/// A job that waits in the queue.
+enum Waiting {
+    /// The next snapshot to copy, and those after it.
+    Copying(Group, Vec<Group>),
+    Maintenance(Option<AskedCheck>),
 }
 
 /// What the leader remembers of a replica set.
@@ -66,9 +54,8 @@ struct Progress {
     due: Option<Instant>,
     /// Why the last transfer of oplog has failed.
     oplog_error: Option<String>,
-    last_job: Option<EndedJob>,
-    /// Whether the last job was to copy a snapshot, and has failed.
-    copy_failed: bool,
+    copying: LastTurn,
+    maintenance: LastTurn,
     /// Whether a snapshot has entered or left since the last groom.
     has_changed: bool,
 }
@@ -334,7 +321,7 @@ impl Writer {
         let coming = wanted
             .iter()
             .chain(&self.arrived)
-            .filter_map(|group| group.members.get(set)?.image.as_ref());
+            .filter_map(|group| group.image_of(set));
         let images: Vec<_> = contents.images(set).chain(coming).cloned().collect();
         let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
 
@@ -354,10 +341,10 @@ impl Writer {
         let progress = self.sets.entry(set.clone()).or_default();
         progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
         progress.oplog_error = Some(error.to_string());
-        // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
+        // Only expiry and a groom make room, and the groom would spare a snapshot that waits for its oplog.
         if matches!(error, StoreError::Full(_)) {
             progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), &self.ctx);
-            progress.copy_failed = true;
+            progress.copying.give_way(self.ctx.now_ms());
             self.arrived.retain(|group| !group.members.contains_key(set));
         }
     }
@@ -456,7 +443,8 @@ impl Writer {
             let error = progress
                 .oplog_error
                 .as_deref()
-                .or_else(|| progress.last_job.as_ref()?.error.as_deref());
+                .or(progress.copying.error())
+                .or(progress.maintenance.error());
             progress.reach.problem = failure_record(progress.reach.problem.as_ref(), error, self.ctx.now_ms());
             if known.get(set) != Some(&progress.reach) {
                 changed.push((set, Some(Box::new(progress.reach.clone()))));
@@ -493,90 +481,99 @@ impl Writer {
         Ok(next)
     }
 
-    /// The job of the replica set that has waited longest. A set is groomed only when it has no snapshot to copy, or has failed
-    /// to: the blocks of an unfinished one count as dead, and a full store needs the groom.
-    async fn next_job(&self, first: &Contents) -> Result<Option<Running>, StoreError> {
+    /// The jobs that are due, each with its place in the queue. A failure to copy is forgotten once nothing is left to copy.
+    fn queue(
+        &mut self,
+        first: &Contents,
+        mut checks: BTreeMap<ReplicaSetId, AskedCheck>,
+    ) -> Vec<(i64, ReplicaSetId, Waiting)> {
         let contents = &self.catalog.contents;
         let now_ms = self.ctx.now_ms();
         let is_known = |set: &ReplicaSetId| contents.state.replica_sets.contains_key(set);
-        let mut checks = self.asked_checks().await?;
-        let mut waiting: Vec<_> = self.sets.iter().filter(|(set, _)| is_known(set)).collect();
-        waiting.sort_by_key(|(_, progress)| &progress.last_job);
 
-        for (set, progress) in waiting {
-            let failed_job = progress.last_job.as_ref().filter(|job| job.error.is_some());
-            let has_just_failed = failed_job.is_some_and(|job| job.at.elapsed() < JOB_PAUSE);
-            // No catalog lists an arrived snapshot yet, so a job would copy it again, or groom its blocks away.
-            let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
-            let awaits_admission = arrived.any(|other| other.deployment() == set.deployment());
-            if has_just_failed || awaits_admission || contents.conflicts_with(first, set.deployment()) {
+        let mut queue = Vec::new();
+        for (set, progress) in &mut self.sets {
+            if !is_known(set) || contents.conflicts_with(first, set.deployment()) {
                 continue;
+            }
+
+            let check = checks.remove(set);
+            let upkeep = Upkeep {
+                reach: &progress.reach,
+                has_changed: progress.has_changed,
+                has_failed: progress.maintenance.error().is_some(),
+                rest_ms: self.ctx.tuning.groom.rest_ms,
+                asked_ms: check.as_ref().map(|check| check.asked_ms),
+            };
+            let due_ms = upkeep.due_ms(now_ms);
+            if let Some(place) = due_ms.and_then(|due_ms| progress.maintenance.place(due_ms, now_ms)) {
+                queue.push((place, set.clone(), Waiting::Maintenance(check)));
             }
 
             let mut wanted = contents
                 .wanted(first, set)
                 .into_iter()
                 .take_while(|group| group.members.keys().all(is_known));
-
-            let last_ms = progress.reach.maintained_ms;
-            let rest_ms = if progress.has_changed {
-                self.ctx.tuning.groom.rest_ms
-            } else {
-                DAY_MS
-            };
-            let is_groomed =
-                progress.reach.snapshots == 0 || last_ms.is_some_and(|last_ms| (now_ms - last_ms).abs() < rest_ms);
-
-            let needs_maintenance = !is_groomed || checks.contains_key(set);
-            let may_copy = !(needs_maintenance && progress.copy_failed);
-            let to_copy = wanted
-                .next()
-                .filter(|group| may_copy && !contents.would_overtake(first, group));
-            let check = checks.remove(set);
-            if to_copy.is_none() && !needs_maintenance {
+            let Some(group) = wanted.next() else {
+                progress.copying = LastTurn::default();
                 continue;
-            }
+            };
 
-            let job = Job {
-                ctx: self.ctx.clone(),
-                objects: self.catalog.objects.clone(),
-                published: contents.clone(),
-                epoch: take_epoch(&self.ctx).await?,
-            };
-            let work = match to_copy {
-                Some(group) => job.copy(group, wanted.collect()).map(Done::Copied).boxed_local(),
-                None => job
-                    .maintain(set.clone(), progress.reach.clone(), check)
-                    .map(Done::Maintained)
-                    .boxed_local(),
-            };
-            let set = set.clone();
-            return Ok(Some(work.map(|done| (set, done)).boxed_local()));
+            // No catalog lists an arrived snapshot yet, so a job would copy it again.
+            let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
+            let awaits_admission = arrived.any(|other| other.deployment() == set.deployment());
+            if !awaits_admission
+                && !contents.would_overtake(first, &group)
+                && let Some(place) = progress.copying.place(group.completed_ms(), now_ms)
+            {
+                queue.push((place, set.clone(), Waiting::Copying(group, wanted.collect())));
+            }
         }
-        Ok(None)
+        queue
+    }
+
+    /// Starts the job that has been due longest.
+    async fn next_job(&mut self, first: &Contents) -> Result<Option<Running>, StoreError> {
+        let checks = self.asked_checks().await?;
+        let queue = self.queue(first, checks);
+        let Some((_, set, waiting)) = queue.into_iter().min_by_key(|(place, ..)| *place) else {
+            return Ok(None);
+        };
+
+        let job = Job {
+            ctx: self.ctx.clone(),
+            objects: self.catalog.objects.clone(),
+            published: self.catalog.contents.clone(),
+            arrived: self.arrived.clone(),
+            epoch: take_epoch(&self.ctx).await?,
+        };
+        let work = match waiting {
+            Waiting::Copying(group, later) => job.copy(group, later).map(Done::Copied).boxed_local(),
+            Waiting::Maintenance(check) => job
+                .maintain(set.clone(), self.progress(&set).reach.clone(), check)
+                .map(Done::Maintained)
+                .boxed_local(),
+        };
+        Ok(Some(work.map(|done| (set, done)).boxed_local()))
     }
 
     /// Takes the result of a job. The next round publishes it.
     pub fn finish(&mut self, set: &ReplicaSetId, done: Done) {
         let now_ms = self.ctx.now_ms();
-        let progress = self.progress(set);
-        progress.copy_failed = matches!(done, Done::Copied(Err(_)));
-        progress.last_job = Some(EndedJob::now(None));
-
         match done {
-            Done::Copied(Err(reason)) | Done::Maintained(Err(reason)) => {
-                progress.last_job = Some(EndedJob::now(Some(reason)))
-            }
+            Done::Copied(Err(reason)) => self.progress(set).copying = LastTurn::ended(now_ms, Some(reason)),
+            Done::Maintained(Err(reason)) => self.progress(set).maintenance = LastTurn::ended(now_ms, Some(reason)),
             Done::Copied(Ok(group)) => {
                 for member in group.members.keys() {
                     let progress = self.progress(member);
                     progress.due = None;
-                    progress.last_job = Some(EndedJob::now(None));
-                    progress.copy_failed = false;
+                    progress.copying = LastTurn::ended(now_ms, None);
                 }
                 self.arrived.push(group);
             }
             Done::Maintained(Ok(done)) => {
+                let progress = self.progress(set);
+                progress.maintenance = LastTurn::ended(now_ms, None);
                 progress.reach.maintained_ms = Some(now_ms);
                 progress.reach.damage = done.damage.into_iter().next_back();
                 progress.has_changed = false;

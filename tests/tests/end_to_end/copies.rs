@@ -1,14 +1,21 @@
 //! A second copy outlasts the first store with all its daemons, and heals it while both exist.
 
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
 use anyhow::{Context, Result, ensure};
 use headwater_testkit::until_with_backoff;
 use headwater_tests::damage::{PACK_IS_REPAIRED, flip, objects};
-use headwater_tests::s3::elements;
+use headwater_tests::http_front::{HttpFront, Mishap, Request};
+use headwater_tests::s3::{self, elements};
 use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::protection::versioned_buckets::with_policy;
 use crate::setup::bank::Bank;
+use crate::setup::checks;
+use crate::setup::clock_ahead;
 use crate::setup::shop::{
     self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
     until_catalogued,
@@ -244,4 +251,66 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     .await?;
     let alert = second.alert("copy_ended").await?;
     second.paste(&alert, "alerts ack", &[]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_of_a_copy_does_not_wait_for_a_backlog_of_snapshots() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = tokio::try_join!(shop::source(&env), S3::start())?;
+    let is_congested = Arc::new(AtomicBool::new(false));
+    let congested = is_congested.clone();
+    let line = move |request: &Request| match request.method.as_str() {
+        "PUT" if request.target.contains("/images/") && congested.load(SeqCst) => Mishap::Throttled,
+        _ => Mishap::None,
+    };
+    let front = HttpFront::before(service.port(), line).await?;
+    let mut headwater = copying(env.headwater()?, &s3::uri(front.port(), "p"), "");
+    protect(&mut headwater, &source, &[]).await?;
+    until_copied(&headwater, "0,0", 1).await?;
+    ask(&headwater, "verify data default --copy vault").await?;
+
+    is_congested.store(true, SeqCst);
+    for _ in 0..3 {
+        change(&headwater, &source).await?;
+        ask(&headwater, "snapshot take default --wait").await?;
+    }
+    let number = checks::start(&headwater, json!({ "copy": "vault" })).await?;
+    is_congested.store(false, SeqCst);
+
+    // It has waited for the one snapshot that was under way, and the others follow.
+    let check = checks::until_ended(&headwater, number).await?;
+    ensure!(
+        check["state"] == "sound" && check["images"].as_u64() <= Some(2),
+        "{check}"
+    );
+    until_copied(&headwater, "0,0", 4).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_whose_maintenance_is_days_late_is_behind() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, vault) = (shop::source(&env).await?, env.new_folder("vault")?);
+    let copy = format!("file:{}", text(&vault)?);
+    let mut headwater = copying(env.headwater()?, &copy, "");
+    protect(&mut headwater, &source, &[]).await?;
+    until_copied(&headwater, "0,0", 1).await?;
+    ask(&headwater, "verify data default --copy vault").await?;
+    headwater.agent()?.kill()?;
+    headwater.daemon()?.kill()?;
+
+    // Maintenance reads this image, and so never ends. Nothing fails, and the transfers of oplog go on.
+    let images = opened(&copy).await?.list("rs/default/rs0/images/").await?;
+    let image = vault.join(&images.first().context("no image")?.key);
+    std::fs::remove_file(&image)?;
+    ensure!(Command::new("mkfifo").arg(&image).status()?.success());
+
+    let four_days_later = clock_ahead::library(&env, 4 * 86_400)?;
+    let mut headwater = headwater.with_env("LD_PRELOAD", &four_days_later);
+    headwater.start_daemon().await?;
+    until_with_backoff("the alert", || async {
+        let shown = ends(&headwater, "alerts list", 0, "has not been checked for damage").await;
+        Ok(shown.ok())
+    })
+    .await?;
+    headwater.alert("copy_behind").await.map(drop)
 }

@@ -2,6 +2,8 @@
 
 pub mod bank;
 pub mod case;
+pub mod checks;
+pub mod clock_ahead;
 pub mod fail_point;
 pub mod held_fsync;
 pub mod mongot;

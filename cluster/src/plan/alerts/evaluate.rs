@@ -524,7 +524,13 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, thresholds: &Thresho
     let patience_ms = thresholds.problem_s as i64 * 1000;
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
     // The copy may have the only backups of a deployment that was removed.
-    let failure = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.problem(patience_ms, now_ms)?));
+    let failure = |(set, reach): (_, &Reach)| {
+        let problem = reach.problem(patience_ms, now_ms);
+        Some(format!(
+            "{set}: {}",
+            problem.or_else(|| copy.late_maintenance(reach, now_ms))?
+        ))
+    };
 
     let reason = copy
         .problem(patience_ms, now_ms)

@@ -1,13 +1,13 @@
 //! A typed time means the time of the writes, also after the source's clock was ahead.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use crate::setup::case::{Case, count, fill, json, says};
+use crate::setup::clock_ahead;
 use crate::setup::shop::until_catalogued;
 
 async fn restart_with(case: &mut Case, library: Option<PathBuf>) -> Result<()> {
@@ -36,12 +36,8 @@ async fn plan(case: &Case, at: &str, more: &[&str]) -> Result<Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_finds_its_writes_after_the_clock_was_two_hours_ahead() -> Result<()> {
     let mut case = Case::new().await?;
-    let library = case.path("clock_ahead.so")?;
-    let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/restore/clock_ahead.c");
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", code, "-o", &library])
-        .status()?;
-    ensure!(compiled.success());
+    // As after a boot with the hardware clock in local time.
+    let library = clock_ahead::library(&case.env, 2 * 3600)?;
 
     fill(case.source.client(), "payments", 0..10).await?;
     case.protect().await?;

@@ -1,4 +1,4 @@
-// With LD_PRELOAD, the clock of a process is two hours ahead, as after a boot with the hardware clock in local time.
+// With LD_PRELOAD, the clock of a process is ahead by AHEAD seconds, which the compiler is given.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>
@@ -6,8 +6,6 @@
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
-
-static const time_t AHEAD = 7200;
 
 // The allocator of mongod reads the clock, and dlsym allocates. So this asks the kernel.
 int clock_gettime(clockid_t clock, struct timespec *now) {
