@@ -31,7 +31,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
 use headwater_cluster::scrub::{self, ScrubStep};
-use headwater_cluster::{Command, Level, ReplicaSet, State};
+use headwater_cluster::{Command, ReplicaSet, State};
 use headwater_model::{Feature, Phase};
 use headwater_node::submit::{ask_check, submit};
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
@@ -89,37 +89,46 @@ impl CheckActor {
         self.set.repository.blocks().watch_read_errors()
     }
 
-    /// Requests the scheduled checks that are due.
-    async fn request_due_checks(
-        &self,
-        record: &ReplicaSet,
-        known: Option<&Integrity>,
-        level: Level,
-    ) -> Result<(), WorkError> {
+    /// Requests the checks that the schedule or the state of the backup call for. This runs before each check, so that those of
+    /// users cannot keep the others out of the queue.
+    async fn request_checks(&mut self) -> Result<(), WorkError> {
+        self.watch_fence().await?;
+        let (state, record) = self.set.record()?;
         if record.phase != Phase::Complete {
             return Ok(());
         }
 
-        let now_ms = self.set.ctx.host.clock.now_ms();
-        let cycle = known.and_then(|known| known.scrub_cycle.as_ref());
-        let stored = self.set.repository.blocks().stats().stored_bytes;
-        match scrub::due(cycle, stored, self.set.ctx.tuning.scrub_schedule, now_ms) {
-            ScrubStep::Begin => self.begin_scrub_cycle(record, now_ms).await?,
-            ScrubStep::Read { .. } => self.ask(CheckKind::Scrub, now_ms).await?,
-            ScrubStep::Wait { .. } | ScrubStep::Off => {}
+        let now_ms = self.set.ctx.now_ms();
+        let tuning = &self.set.ctx.tuning;
+        let known = state.integrity_of(&self.set.id);
+        let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= now_ms);
+        let is_queued = |is_wanted: fn(&CheckKind) -> bool| {
+            let mut checks = known.into_iter().flat_map(|known| known.checks.values());
+            checks.any(|check| check.is_running() && is_wanted(&check.kind))
+        };
+
+        if !is_queued(|kind| *kind == CheckKind::Scrub) {
+            let cycle = known.and_then(|known| known.scrub_cycle.as_ref());
+            let stored = self.set.repository.blocks().stats().stored_bytes;
+            match scrub::due(cycle, stored, tuning.scrub_schedule, now_ms) {
+                ScrubStep::Begin => self.begin_scrub_cycle(&record, now_ms).await?,
+                ScrubStep::Read { .. } => self.ask(CheckKind::Scrub, now_ms).await?,
+                ScrubStep::Wait { .. } | ScrubStep::Off => {}
+            }
         }
 
-        let tuning = &self.set.ctx.tuning;
-        let Some(known) = known else { return Ok(()) };
-        let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= now_ms);
-        // Daemons below level 2 do not know this kind of check.
-        if level.has(Feature::SourceComparison)
-            && is_due(scrub::comparison_due(known, tuning.comparison_interval_s, now_ms))
-        {
-            self.ask_comparison(false).await?;
-        }
-        if is_due(scrub::verification_due(known, tuning.verification_interval_s, now_ms)) {
+        let replay_ms = known.and_then(|known| scrub::verification_due(known, tuning.verification_interval_s, now_ms));
+        if is_due(replay_ms) && !is_queued(|kind| matches!(kind, CheckKind::RestoreVerification(_))) {
             self.ask(CheckKind::RestoreVerification(None), now_ms).await?;
+        }
+
+        // Daemons below level 2 do not know this kind of check.
+        if state.has(Feature::SourceComparison) && !is_queued(|kind| matches!(kind, CheckKind::Source { .. })) {
+            if is_due(known.and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s, now_ms))) {
+                self.ask_comparison(false).await?;
+            }
+            self.request_healing(&state).await?;
+            self.compare_definitions().await?;
         }
         Ok(())
     }
@@ -249,14 +258,12 @@ impl CheckActor {
     }
 }
 
-/// The check to carry out next. Those that users asked for come before the daily scrub.
+/// The check to carry out next. All kinds wait in one queue, in the order of asking.
 fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
     // The leader checks the copies.
-    let running = checks
+    checks
         .iter()
-        .filter(|(_, check)| check.is_running() && check.kind.copy().is_none());
-    running
-        .min_by_key(|(number, check)| (check.kind == CheckKind::Scrub, **number))
+        .find(|(_, check)| check.is_running() && check.kind.copy().is_none())
         .map(|(number, check)| (*number, check))
 }
 
@@ -269,17 +276,16 @@ impl Work for CheckActor {
             return Ok(NextStep::Retry(COPY_PAUSE.start, reason));
         }
 
-        let (state, record) = self.set.record()?;
+        let requested = self.request_checks().await;
+        let state = self.set.state()?;
         let known = state.integrity_of(&self.set.id);
         let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {
-            self.watch_fence().await?;
-            self.request_due_checks(&record, known, state.level).await?;
-            if record.phase == Phase::Complete && state.has(Feature::SourceComparison) {
-                self.request_healing(&state).await?;
-                self.compare_definitions().await?;
-            }
-            return Ok(self.until_next_check(known));
+            return requested.map(|()| self.until_next_check(known));
         };
+        // A full queue rejects requests, and only the end of a check makes room.
+        if let Err(error) = requested {
+            tracing::info!("a check that is due is requested later: {error}");
+        }
 
         Run::new(self.set.clone(), self.reach.clone(), number, check)?
             .carry_out()
@@ -311,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_users_ask_for_goes_first_in_the_order_of_asking() {
+    fn checks_of_all_kinds_run_in_the_order_of_asking() {
         let check = |kind, state| Check {
             token: 1,
             kind,
@@ -328,7 +334,7 @@ mod tests {
             (3, check(CheckKind::Structure, CheckState::Running)),
             (4, check(CheckKind::Data, CheckState::Running)),
         ]);
-        for want in [Some(3), Some(4), Some(2), None] {
+        for want in [Some(2), Some(3), Some(4), None] {
             assert_eq!(next(&checks).map(|(number, _)| number), want);
             if let Some(done) = want {
                 checks.remove(&done);

@@ -6,9 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::damage::{PACK_IS_DAMAGED, flip, objects};
+use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Authority, Headwater, Hook, ReplicaSet, ReplicaSetSpec, TestEnvironment};
-use serde_json::Value;
+use headwater_tests::{Authority, Headwater, Hook, ReplicaSet, ReplicaSetSpec, S3, TestEnvironment, s3};
+use serde_json::{Value, json};
+
+use crate::setup::{checks, shop};
 
 /// A daemon that leaves damage as it is, and does not read lost ranges from the source by itself.
 fn without_healing(env: &TestEnvironment) -> Result<Headwater> {
@@ -312,5 +315,35 @@ async fn a_webhook_by_tls_hears_of_alerts_once_its_certificate_is_believed() -> 
     let log = std::fs::read_to_string(headwater.log("daemon"))?;
     ensure!(!log.contains("verysecret"), "the address of the webhook is in the log");
     ensure!(!log.contains("panicked"), "the daemon panicked");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_check_enters_a_queue_that_users_never_leave_empty() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = tokio::try_join!(shop::source(&env), S3::start())?;
+    // Checks take so long that a replay check becomes due during any two of them.
+    let slow_reads = |request: &Request| match request.method.as_str() {
+        "GET" if request.target.contains("/images/") || request.target.ends_with(".pack") => Mishap::Slow,
+        _ => Mishap::None,
+    };
+    let front = HttpFront::before(service.port(), slow_reads).await?;
+    let mut headwater = without_healing(&env)?
+        .with_store(&s3::uri(front.port(), "p"))
+        .with_env("HEADWATER_CHECKS_RESTORE_TEST_INTERVAL", "1s");
+    shop::protect(&mut headwater, &source, &[]).await?;
+
+    let start = || checks::start(&headwater, json!({ "data": true }));
+    let queued = [start().await?, start().await?, start().await?, start().await?];
+    checks::until_ended(&headwater, queued[2]).await?;
+    let last = start().await?;
+
+    let status = shop::ask(&headwater, "verify status default").await?;
+    let is_scheduled_in_between = |check: &Value| {
+        let number = check["number"].as_u64().unwrap_or_default();
+        check["kind"] == "proof" && (queued[0]..last).contains(&number)
+    };
+    let listed = status["checks"].as_array().context("no checks")?;
+    ensure!(listed.iter().any(is_scheduled_in_between), "{status}");
     Ok(())
 }
