@@ -1,7 +1,7 @@
 //! The restore actor: carries out restores to running servers, one after the other, and resumes them after a crash.
 //!
 //! A restore whose target or store is not available is suspended. Its cursor is kept, so an interrupted attempt costs
-//! little; other restores get their turn, and it is retried until a user cancels it.
+//! little; other restores get their turn, and it is retried until a user cancels it. The one that has been due longest goes first.
 //!
 //! A restore to a server runs on the thread of its actor and not in a task of its own, because the futures of the
 //! loader are not `Send` for every lifetime. It shares this thread with applying the oplog of the same replica set.
@@ -48,16 +48,34 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The actor that restores a replica set to servers.
 pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
-    suspended: BTreeMap<u64, RetryAfter>,
+    /// The running restores that this actor has seen, by number.
+    queue: BTreeMap<u64, Turn>,
     /// Whether the cursors of ended restores were removed since this actor started.
     has_removed_old_cursors: bool,
     /// The stored rules that restores referred to at the last cleanup. A change starts the next one.
     named_rules: NamedRules,
 }
 
-struct RetryAfter {
-    until: Instant,
+/// The place of a restore in the queue.
+struct Turn {
+    /// When it was first seen, or when the pause after its last attempt ends.
+    due: Instant,
     backoff: Backoff,
+}
+
+impl Turn {
+    fn due_at(due: Instant) -> Turn {
+        Turn {
+            due,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+        }
+    }
+}
+
+/// The restore that has been due longest; among equals, the one that was ordered first.
+fn longest_due(turns: impl Iterator<Item = (u64, Instant)>, now: Instant) -> Option<u64> {
+    let due = turns.filter(|(_, due)| *due <= now);
+    due.min_by_key(|(id, due)| (*due, *id)).map(|(id, _)| id)
 }
 
 impl RestoreActor {
@@ -65,7 +83,7 @@ impl RestoreActor {
     pub fn new(set: Arc<ReplicaSetContext>) -> Self {
         RestoreActor {
             set,
-            suspended: BTreeMap::new(),
+            queue: BTreeMap::new(),
             has_removed_old_cursors: false,
             named_rules: NamedRules::default(),
         }
@@ -97,7 +115,7 @@ impl RestoreActor {
         }
 
         let ended: Vec<u64> = self
-            .suspended
+            .queue
             .keys()
             .copied()
             .filter(|id| !is_running(state, *id))
@@ -109,7 +127,7 @@ impl RestoreActor {
 
     /// Removes the scratch files of a restore that has ended, and its cursor unless it can still be resumed.
     async fn forget(&mut self, id: u64) {
-        self.suspended.remove(&id);
+        self.queue.remove(&id);
         headwater_backup::replica_set::scratch::remove_scratch(&self.set.ctx, id).await;
         let state = self.set.ctx.control.state();
         // A user may have resumed it already.
@@ -120,20 +138,32 @@ impl RestoreActor {
     }
 
     fn retry_later(&mut self, id: u64) {
-        let now = Instant::now();
-        let retry = self.suspended.entry(id).or_insert_with(|| RetryAfter {
-            until: now,
-            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
-        });
-        retry.until = now + retry.backoff.next_pause();
+        if let Some(turn) = self.queue.get_mut(&id) {
+            turn.due = Instant::now() + turn.backoff.next_pause();
+        }
     }
 
-    /// The next restore to carry out.
-    fn next<'a>(&self, state: &'a State) -> Option<(u64, &'a Restore)> {
+    /// Puts the restores that were ordered meanwhile into the queue.
+    fn enqueue_new(&mut self, state: &State) {
         let now = Instant::now();
-        let ours = state.restores.iter().filter(|(_, restore)| self.is_ours(restore));
-        let is_due = |id: &u64| self.suspended.get(id).is_none_or(|retry| retry.until <= now);
-        ours.map(|(id, restore)| (*id, restore)).find(|(id, _)| is_due(id))
+        for (id, restore) in &state.restores {
+            if self.is_ours(restore) {
+                self.queue.entry(*id).or_insert_with(|| Turn::due_at(now));
+            }
+        }
+    }
+
+    /// The next restore to carry out, apart from the one that is `running`.
+    fn next<'a>(&self, state: &'a State, running: Option<u64>) -> Option<(u64, &'a Restore)> {
+        let now = Instant::now();
+        let waiting = state
+            .restores
+            .iter()
+            .filter(|(id, restore)| self.is_ours(restore) && Some(**id) != running);
+        let turns = waiting.map(|(id, _)| (*id, self.queue.get(id).map_or(now, |turn| turn.due)));
+
+        let id = longest_due(turns, now)?;
+        Some((id, state.restores.get(&id)?))
     }
 
     /// Returns once this restore has been held up for a while and another one waits; gives the reason of the delay.
@@ -143,9 +173,7 @@ impl RestoreActor {
             let Some(reason) = reporter.held_up_for(YIELDS_AFTER) else {
                 continue;
             };
-            let state = self.set.ctx.control.state();
-            let mut others = state.restores.iter().filter(|(other, _)| **other != id);
-            if others.any(|(other, restore)| self.is_ours(restore) && !self.suspended.contains_key(other)) {
+            if self.next(&self.set.ctx.control.state(), Some(id)).is_some() {
                 return reason;
             }
         }
@@ -172,8 +200,9 @@ impl Work for RestoreActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let (state, record) = self.set.record()?;
         self.tidy(&state).await;
-        let Some((id, restore)) = self.next(&state) else {
-            let next_retry = self.suspended.values().map(|retry| retry.until).min();
+        self.enqueue_new(&state);
+        let Some((id, restore)) = self.next(&state, None) else {
+            let next_retry = self.queue.values().map(|turn| turn.due).min();
             return Ok(next_retry.map_or(NextStep::Idle, |at| {
                 NextStep::After(at.saturating_duration_since(Instant::now()))
             }));

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bson::{Document, doc};
+use headwater_tests::log_watch::LogWatch;
 use headwater_tests::verification::{restore_into, until_complete, until_stored};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use serde_json::Value;
 
 use crate::setup::fail_point::FailPoint;
+use crate::setup::shop::succeeds;
 
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
@@ -200,5 +202,37 @@ async fn a_restore_without_its_target_shows_why_it_waits_blocks_no_other_and_can
     );
     let again = headwater.run(["restores", "cancel", "2"]).await?;
     ensure!(again.code != 0, "a restore that has ended cannot be cancelled");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restores_that_are_held_up_do_not_pass_the_turn_between_them_while_another_waits() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let target = || env.replica_set(ReplicaSetSpec::single().not_replayable());
+    let ((source, headwater), first, second, sound) = tokio::try_join!(backed_up(&env), target(), target(), target())?;
+    let now = source.mark("now").await?;
+    until_stored(&headwater, now).await?;
+    for lost in [&first, &second] {
+        FailPoint::block(lost.client(), "insert", "shop.orders").await?;
+    }
+
+    let restore = async |target: &ReplicaSet| restore_into(&headwater, &target.uri(), &now.to_string()).await;
+    let interruptions_before_the_third = async {
+        succeeds(&headwater, "restores show 2").await?;
+        let watch = async {
+            succeeds(&headwater, "restores show 3").await?;
+            LogWatch::from_now(&headwater.log("daemon"))
+        };
+        let ((), mut log) = tokio::try_join!(restore(&sound), watch)?;
+        anyhow::Ok(log.seen()?.matches("restore was interrupted").count())
+    };
+    let interruptions = tokio::select! {
+        ended = restore(&first) => bail!("a restore has ended without its target: {ended:?}"),
+        ended = restore(&second) => bail!("a restore has ended without its target: {ended:?}"),
+        counted = interruptions_before_the_third => counted?,
+    };
+
+    // Each of the two has one turn before the third, and the next may have ended since.
+    ensure!(interruptions <= 3, "{interruptions} turns went to the others");
     Ok(())
 }
