@@ -246,9 +246,11 @@ impl Work for GroomActor {
                 self.set.live_status.set_groom_decision(format!("running now: {why}"));
                 self.groom_packs(why, asked, &record).await?;
                 let (state, record) = self.set.record()?;
-                if let Decision::Wait { why } = self.decide(&state, &record, None) {
-                    self.set.live_status.set_groom_decision(why);
-                }
+                let next = match self.decide(&state, &record, None) {
+                    Decision::Wait { why } => why,
+                    Decision::Run { why } => format!("due now: {why}"),
+                };
+                self.set.live_status.set_groom_decision(next);
             }
         }
         Ok(NextStep::After(

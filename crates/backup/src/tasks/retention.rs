@@ -186,8 +186,10 @@ impl RetentionActor {
         } else {
             Vec::new()
         };
-        // Merge until no slices are left to merge.
-        while oplog.merge_past(merge, &lost).await.inspect_err(report)?.slices > 0 {}
+        // Slices may arrive as fast as they are merged, so this ends when the next round is due. Snapshots expire in between.
+        while oplog.merge_past(merge, &lost).await.inspect_err(report)?.slices > 0
+            && Instant::now() < self.next_oplog_round
+        {}
 
         let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
         self.trim_after_holds(record, &oplog, gaps).await
@@ -311,7 +313,9 @@ impl Work for RetentionActor {
                 self.skips_left = QUIET_INTERVALS - 1;
             }
         }
-        Ok(NextStep::After(self.next_oplog_round - now))
+        Ok(NextStep::After(
+            self.next_oplog_round.saturating_duration_since(Instant::now()),
+        ))
     }
 
     fn gauge(&self) -> Option<Gauge> {

@@ -75,7 +75,8 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
         return run("a user asked for it");
     }
 
-    let has_rested = |last: &GroomReport| !(0..FULL_REST_MS).contains(&(inputs.now_ms - last.ended_ms));
+    // A dry run frees nothing, so no rest follows it. Otherwise frequent ones would keep every groom from running.
+    let has_rested = |last: &GroomReport| last.dry_run || !(0..FULL_REST_MS).contains(&(inputs.now_ms - last.ended_ms));
     if inputs.is_full && inputs.last.is_none_or(has_rested) {
         return run("the store is full");
     }
@@ -101,7 +102,7 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
     };
 
     // The age is negative if the clock was set back, which must not delay the groom.
-    if (0..rest_ms).contains(&age_ms) {
+    if !last.dry_run && (0..rest_ms).contains(&age_ms) {
         let outcome = match &last.error {
             Some(error) => format!("failed: {error}"),
             None => "was a moment ago".to_owned(),
@@ -178,6 +179,10 @@ mod tests {
             error: Some("no".to_owned()),
             ..last.clone()
         };
+        let dry_run = GroomReport {
+            dry_run: true,
+            ..last.clone()
+        };
         let table = [
             (true, None, 0, 0, true),
             (true, Some(&last), 0, 1, true),
@@ -188,6 +193,8 @@ mod tests {
             (false, Some(&last), 20_000, -1, true),
             (false, Some(&failed), 10_000, HOUR_MS - 1, false),
             (false, Some(&failed), 10_000, HOUR_MS, true),
+            (false, Some(&dry_run), 20_000, 1, true),
+            (false, Some(&dry_run), 10_000, 1, false),
             // A quarter of 13 334 bytes may be dead.
             (false, Some(&last), 13_333, 2 * HOUR_MS, false),
             (false, Some(&last), 13_334, 2 * HOUR_MS, true),
