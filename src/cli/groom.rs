@@ -158,6 +158,10 @@ fn last_groom_facts(last: &GroomDone) -> Vec<(&'static str, String)> {
         ),
     ];
 
+    let has_counted = last.error.is_none() || last.packs > 0;
+    if !has_counted {
+        facts.retain(|(name, _)| *name != "found");
+    }
     if let Some(held @ 1..) = last.window_image_bytes {
         facts.push(("window images", format!("{} of what is in use", bytes(held))));
     }

@@ -147,6 +147,56 @@ async fn a_full_bucket_is_groomed_after_a_restart_and_archived_packs_are_named()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_groom_that_a_full_bucket_interrupts_reports_what_it_has_freed() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = tokio::try_join!(shop::source(&env), S3::start())?;
+    // The quota is reached just when the groom has begun to delete.
+    let mut is_full = false;
+    let quota = move |request: &Request| {
+        is_full |= request.method == "DELETE" && request.target.ends_with(".pack");
+        match request.method.as_str() {
+            "PUT" if is_full => Mishap::Answered(403, "QuotaExceeded"),
+            _ => Mishap::None,
+        }
+    };
+    let front = HttpFront::before(service.port(), quota).await?;
+    let mut headwater = env
+        .headwater()?
+        .with_store(&s3::uri(front.port(), "p"))
+        .with_env("HEADWATER_ALERTS_LOSS_SHARE", "0%");
+    protect(&mut headwater, &source, &[]).await?;
+
+    // One pack is left with some blocks in use, and one with none.
+    let (shop, mut rng) = (source.client().database("shop"), StdRng::seed_from_u64(1));
+    let mut snapshots = Vec::new();
+    for names in [&["kept", "first"][..], &["second"]] {
+        for name in names {
+            let document = doc! { "noise": noise(&mut rng, 1 << 20) };
+            shop.collection(name).insert_one(document).await?;
+        }
+        snapshots.push(ask(&headwater, "snapshot take default --wait").await?);
+    }
+    for name in ["first", "second"] {
+        shop.collection::<bson::Document>(name).drop().await?;
+    }
+    ask(&headwater, "snapshot take default --wait").await?;
+    for snapshot in snapshots {
+        let id = snapshot["id"].as_str().context("no snapshot")?;
+        ask(&headwater, &format!("snapshot delete default {id} --yes")).await?;
+    }
+    ask(&headwater, "deployment stop default").await?;
+
+    ends(&headwater, "groom run default", 1, "ended early").await?;
+    let last = &ask(&headwater, "groom status default").await?[0]["last"];
+    let objects = shop::opened(&service.uri("p")).await?.list("rs/").await?;
+    let packs = objects.iter().filter(|object| object.key.ends_with(".pack"));
+    let stored: u64 = packs.map(|pack| pack.size).sum();
+    ensure!(last["packs_removed"].as_u64() > Some(0), "{last}");
+    ensure!(last["bytes_after"] == stored, "{stored} bytes are stored: {last}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_history_of_a_bucket_outlasts_throttled_listings() -> Result<()> {
     let (env, service) = (TestEnvironment::new().await?, S3::start_versioned().await?);
     let mut headwater = env

@@ -45,8 +45,12 @@ pub async fn groom(
     thresholds: Thresholds,
     report: &mut GroomReport,
 ) -> Result<(), WorkError> {
-    require_agreement(&set.ctx).await?;
     let store = set.repository.blocks();
+    // These stand if the groom ends before it has counted.
+    report.bytes_before = store.known_bytes();
+    report.bytes_after = report.bytes_before;
+
+    require_agreement(&set.ctx).await?;
     let scan = store.begin_live_scan().await?;
     let mut scan = scan.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
     // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
@@ -72,13 +76,13 @@ pub async fn groom(
     };
 
     let window_bytes = Box::pin(mark_window_images(set, &mut scan, window_images, report.dry_run)).await?;
-    if set.state()?.has(Feature::WindowImageBudget) {
-        report.window_image_bytes = Some(window_bytes);
-    }
-
-    (report.packs, report.bytes_before) = store.stored_size().await?;
-    report.bytes_after = report.bytes_before;
+    let has_budget = set.state()?.has(Feature::WindowImageBudget);
+    let stored = store.stored_size().await?;
     let plan = groom::plan(&scan.weigh().await?, thresholds);
+
+    (report.packs, report.bytes_before) = stored;
+    report.bytes_after = report.bytes_before;
+    report.window_image_bytes = has_budget.then_some(window_bytes);
     report.living_bytes = plan.living_bytes;
     report.dead_bytes = plan.dead_bytes;
     if report.dry_run {
@@ -90,7 +94,7 @@ pub async fn groom(
     carry_out(set, record, &scan, &plan, report).await
 }
 
-/// Empties and deletes the packs of a plan, batch by batch.
+/// Empties and deletes the packs of a plan, batch by batch. Any request may fail, so the report follows each one that succeeds.
 async fn carry_out(
     set: &Arc<ReplicaSetContext>,
     record: &ReplicaSet,
@@ -102,7 +106,9 @@ async fn carry_out(
     let mut undeleted = 0;
     for batch in groom::batches(plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
         let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
-        report.copied_bytes += scan.condemn(&batch).await?;
+        let copied_bytes = scan.condemn(&batch).await?;
+        report.copied_bytes += copied_bytes;
+        report.bytes_after += copied_bytes;
 
         require_agreement(&set.ctx).await?;
         let condemn = Command::CondemnPacks {
@@ -112,9 +118,15 @@ async fn carry_out(
         };
         submit(&set.ctx.control, condemn).await?;
 
-        let gone = scan.remove(&batch).await?;
+        let mut gone = Vec::new();
+        for pack in &batch {
+            if let Some(key) = scan.remove(std::slice::from_ref(pack)).await?.pop() {
+                gone.push(key);
+                report.packs_removed += 1;
+                report.bytes_after = report.bytes_after.saturating_sub(pack.living_bytes + pack.dead_bytes);
+            }
+        }
         report_removed(set, record, &gone).await?;
-        report.packs_removed += gone.len() as u64;
         undeleted += packs.len() - gone.len();
         if undeleted >= limits::UNDELETED_PACKS_MAX {
             break;
