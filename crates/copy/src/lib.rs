@@ -31,20 +31,35 @@ use std::time::Duration;
 pub use claim::has_writer;
 use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
 use headwater_cluster::Command;
-use headwater_cluster::copies::{self, CopyCommand};
+use headwater_cluster::copies::{self, CopyCommand, NewStore};
 use headwater_model::{Feature, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::history;
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::shared_settings::SharedSettings;
-use headwater_store::layout;
 use headwater_store::objects::StoreError;
+use headwater_store::{layout, markers};
 use writer::{Running, Writer};
 
 /// The longest pause between two rounds, and so before a new snapshot is copied. Even a round without work shows another cluster
 /// that asks that this copy has a writer.
 const PAUSE: Duration = Duration::from_secs(5);
+
+/// How long the new store of a copy may take to list its few markers. All other copies wait meanwhile.
+const NEW_STORE_ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Looks into the store that the settings now give to a known copy, which may have been moved there.
+async fn inspect_new_store(ctx: &NodeContext, target: &CopyTarget) -> NewStore {
+    let list = async { markers::list(target.objects(&ctx.host).await?.as_ref()).await };
+    let listed = tokio::time::timeout(NEW_STORE_ANSWERS_WITHIN, list).await;
+    let listed = listed.map_err(|_| "it does not answer".to_owned())?;
+    let listed = listed.map_err(|error| short_reason(&error.to_string()))?;
+
+    let state = ctx.control.state();
+    let own = listed.into_iter().filter(|marker| marker.cluster == state.cluster);
+    Ok(own.map(|marker| (marker.number, marker.token)).collect())
+}
 
 /// Submits commands to the control state, several at once.
 async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
@@ -61,9 +76,13 @@ async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(),
 
 /// Since when something fails, and the latest reason. The time of a `known` failure is kept. `None` without a `reason`.
 fn failure_record(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
-    let reason = headwater_model::redact::text(reason?);
-    let short = &reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)];
-    Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
+    Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short_reason(reason?)))
+}
+
+/// A reason as the control state keeps it: without secrets, and of limited length.
+fn short_reason(reason: &str) -> String {
+    let reason = headwater_model::redact::text(reason);
+    reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)].to_owned()
 }
 
 /// The actor that writes one copy, on the leader.
@@ -110,19 +129,26 @@ impl Copier {
             others.extend(all.map(|(node, settings)| (node, settings.map(|settings| settings.copies))));
         }
 
-        for command in copies::configure(&ctx.control.state(), ctx.node, &own, &others, ctx.now_ms()) {
+        let mut new_stores = BTreeMap::new();
+        for target in &ctx.tuning.copies {
+            if copies::unknown_to(&state, &own).any(|name| *name == target.name) {
+                new_stores.insert(target.name.clone(), inspect_new_store(ctx, target).await);
+            }
+        }
+
+        for command in copies::configure(&ctx.control.state(), ctx.node, &own, &others, &new_stores, ctx.now_ms()) {
             let answer = ctx.control.submit(command).await;
             answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }
 
-        let lacks = |name: &str| ctx.tuning.copies.iter().all(|copy| copy.name != name);
+        let state = ctx.control.state();
+        let lacks = |name: &str| !own.contains_key(name) || copies::unknown_to(&state, &own).any(|other| other == name);
         checks::fail_if(ctx, |name| {
-            lacks(name).then(|| "the leader's settings lack this copy".to_owned())
+            lacks(name).then(|| "the leader's settings lack this copy, or give it another store".to_owned())
         })
         .await?;
 
-        let is_own = |name: &String| self.target.as_ref().is_some_and(|target| target.name == *name);
-        Ok(!copies::unknown_to(&ctx.control.state(), &own).any(is_own))
+        Ok(!self.target.as_ref().is_some_and(|target| lacks(&target.name)))
     }
 
     /// Runs a round while the job goes on.

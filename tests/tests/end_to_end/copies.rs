@@ -314,3 +314,38 @@ async fn a_copy_whose_maintenance_is_days_late_is_behind() -> Result<()> {
     .await?;
     headwater.alert("copy_behind").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_moved_whole_goes_on_and_one_that_is_left_behind_ends() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = shop::source(&env).await?;
+    let place = |name: &str| env.path().join(name);
+    let uri = |name: &str| anyhow::Ok(format!("file:{}", text(&place(name))?));
+    let mut headwater = copying(env.headwater()?, &uri("old")?, "");
+    protect(&mut headwater, &source, &[]).await?;
+    until_copied(&headwater, "0,0", 1).await?;
+
+    headwater.daemon()?.kill()?;
+    std::fs::rename(place("old"), place("new"))?;
+    let mut headwater = copying(headwater, &uri("new")?, "");
+    headwater.start_daemon().await?;
+    let at = change(&headwater, &source).await?;
+    until_copied(&headwater, &at, 1).await?;
+    is_restored(
+        &env,
+        &headwater,
+        &["--store", &uri("new")?, "--at", &at],
+        &held(&source).await?,
+    )
+    .await?;
+    let alerts = ask(&headwater, "alerts list").await?;
+    ensure!(!alerts.to_string().contains("copy_ended"), "{alerts}");
+
+    headwater.daemon()?.kill()?;
+    let mut headwater = copying(headwater, &uri("empty")?, "");
+    headwater.start_daemon().await?;
+    succeeds(&headwater, "alerts list").await?;
+    let alert = headwater.alert("copy_ended").await?;
+    ensure!(alert.contains(&uri("new")?), "{alert}");
+    Ok(())
+}
