@@ -104,8 +104,12 @@ impl Quickstart {
             let _ = stop.send(true);
         };
         let livez = systemd::livez_urls(listen, false);
-        let until_stopped =
-            systemd::ready_until(stop_requested(stopped.clone()), &livez, || daemon::status_line(&node));
+        // The daemon outlasts the agent, which sends it the oplog entries that it holds.
+        let (agent_runs, agent_ended) = watch::channel(false);
+        let until_stopped = async {
+            systemd::ready_until(stop_requested(stopped.clone()), &livez, || daemon::status_line(&node)).await;
+            stop_requested(agent_ended).await;
+        };
         let serving = daemon::serve(&node, listen, until_stopped);
 
         let display = async {
@@ -123,6 +127,7 @@ impl Quickstart {
         };
 
         let agent = async {
+            let _until_its_end = agent_runs;
             // An agent that started before the service listens would only report errors.
             tokio::select! {
                 () = until_ready(&client) => {}
@@ -273,7 +278,7 @@ async fn run_together(
     }
 
     errln!("stopping");
-    // Both end by themselves, since they watch the same signal.
+    // Both end by themselves: the agent at the signal, and the service after it.
     let (served, agent) = futures::join!(serving, agent);
     served.and(agent)
 }

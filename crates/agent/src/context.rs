@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use headwater_host::Host;
+use headwater_host::stall::Stalled;
 use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId, Ts};
 use headwater_protocol::agent::{BalancerReport, Batching, NoopEntry, ScanProgress, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -81,6 +82,16 @@ impl StreamError {
         let cure = cure.to_owned();
         StreamError::Fault(StreamProblem::Refused { detail, cure })
     }
+
+    /// The error for a scan, tail or poll that hangs. Each is watched separately, since the others keep the stream's task awake.
+    pub(crate) fn hung(stalled: Stalled) -> Self {
+        StreamError::Reopen(format!("a part of it hung: {stalled}"))
+    }
+
+    /// The result of a tail that was told to end.
+    pub(crate) fn ended() -> Self {
+        StreamError::Reopen("it was ended".to_owned())
+    }
 }
 
 impl From<SourceError> for StreamError {
@@ -113,6 +124,8 @@ pub struct Status {
     pub(crate) demand: watch::Sender<Demand>,
     /// The oplog slices that were read, and that the service has not acknowledged yet.
     pub(crate) unacknowledged: AtomicUsize,
+    /// Whether the stream ends, so that the tail only sends what it has read.
+    pub(crate) is_ending: watch::Sender<bool>,
 }
 
 /// How soon the service needs oplog entries. The poll learns it, and the tail follows it.
@@ -180,7 +193,14 @@ impl Status {
             peer_wait,
             demand: watch::Sender::default(),
             unacknowledged: AtomicUsize::default(),
+            is_ending: watch::Sender::default(),
         }
+    }
+
+    /// Returns once the stream ends.
+    pub(crate) async fn until_ending(&self) {
+        // The sender is part of `self`, so it is never dropped meanwhile.
+        let _ = self.is_ending.subscribe().wait_for(|is_ending| *is_ending).await;
     }
 
     /// Records that the service waits for this stream.

@@ -9,10 +9,10 @@
 //! The agent keeps nothing on disk. If it is killed, the service knows how far it came, and the next agent continues
 //! there. Only majority-committed data ever leave the source.
 //!
-//! Begin with [`run`], and then read [`stream`].
+//! Begin with [`run`], and then read `stream`.
 //!
 //! - [`orders`]: which deployments to back up. [`ability`]: whether this agent can.
-//! - [`stream`]: one deployment, from connecting until an error ends the stream.
+//! - `stream`: one deployment, from connecting until an error ends the stream.
 //! - [`tail`], [`scan`], [`poll`]: the three parts of a stream. [`context`]: what they share.
 //! - [`service_client`]: the calls to the service, over [`http`]. [`source`]: the replica set, through the driver.
 //! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them.
@@ -36,7 +36,7 @@ pub mod settings;
 pub mod sharding;
 pub mod slicer;
 pub mod source;
-pub mod stream;
+mod stream;
 pub mod tail;
 pub mod throttle;
 mod trial;

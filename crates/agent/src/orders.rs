@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::DeploymentName;
 use headwater_model::ability::Ability;
@@ -20,7 +21,7 @@ use headwater_protocol::agent::{
 };
 use headwater_protocol::error::RequestErrorKind;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::ability::{self, SourceWatch};
@@ -50,7 +51,8 @@ pub enum AgentError {
     Service(#[from] InvalidService),
 }
 
-/// Asks for orders and follows them until `stop` becomes true or its sender is dropped.
+/// Asks for orders and follows them until `stop` becomes true or its sender is dropped. The streams then take a few seconds at
+/// most to send the oplog entries that they hold.
 ///
 /// Fails only if the settings cannot work, or if the service rejects the key from the very first request on. After
 /// that, every error is retried.
@@ -83,10 +85,13 @@ pub async fn run_with(
 ) -> Result<(), AgentError> {
     let service = Service::new(host.clone(), &settings, connections.service)?;
     let settings = Arc::new(settings);
-    tokio::select! {
-        end = follow_orders(&host, &settings, &service, &connections.source, connections.open_files) => end,
+    let mut streams = Streams::default();
+    let ended = tokio::select! {
+        end = follow_orders(&host, &settings, &service, &connections.source, connections.open_files, &mut streams) => end,
         _ = stop.wait_for(|stop| *stop) => Ok(()),
-    }
+    };
+    streams.end_all().await;
+    ended
 }
 
 /// What one stream should do.
@@ -138,28 +143,82 @@ impl StreamOrder {
     }
 }
 
-/// A running stream; dropping it stops the stream.
+/// The streams of an agent.
+#[derive(Default)]
+struct Streams {
+    running: BTreeMap<StreamKey, RunningStream>,
+    /// Those that were told to end, and may still be sending their last entries.
+    ending: Vec<Task<()>>,
+}
+
+impl Streams {
+    /// Forgets the streams that have ended as they were told, and restarts those that have failed.
+    fn supervise(&mut self, reports: &AgentReports, start: impl StartStream) {
+        self.ending.retain_mut(|task| task.now_or_never().is_none());
+        for stream in self.running.values_mut() {
+            stream.supervise(reports, start);
+        }
+    }
+
+    /// Ends the streams that are no longer wanted, or wanted differently. Returns those that must be started.
+    fn prune(&mut self, reports: &AgentReports, wanted: BTreeMap<StreamKey, StreamOrder>) -> Vec<StreamOrder> {
+        let is_unwanted = |key: &StreamKey, running: &mut RunningStream| wanted.get(key) != Some(&running.order);
+        for (key, running) in self.running.extract_if(.., is_unwanted) {
+            let order = running.order.clone();
+            self.ending.extend(running.end());
+            reports.forget(&order);
+            tracing::info!(deployment = %key.0, member = key.1, "stopped streaming: the order was changed or withdrawn");
+        }
+
+        wanted
+            .into_values()
+            .filter(|order| !self.running.contains_key(&order.key()))
+            .collect()
+    }
+
+    /// Ends all streams at once, and waits for them.
+    async fn end_all(mut self) {
+        let running = self.running.into_values();
+        self.ending.extend(running.filter_map(RunningStream::end));
+        join_all(self.ending).await;
+    }
+}
+
+/// Starts the task of a stream, which ends in order once the sender of the channel is dropped.
+trait StartStream: Fn(StreamOrder, oneshot::Receiver<()>) -> Task<()> + Copy {}
+
+impl<F: Fn(StreamOrder, oneshot::Receiver<()>) -> Task<()> + Copy> StartStream for F {}
+
+/// A running stream; dropping it aborts the stream.
 struct RunningStream {
     order: StreamOrder,
-    task: Task<Infallible>,
+    task: Task<()>,
+    _is_wanted: oneshot::Sender<()>,
     /// When it was found to have panicked or hung.
     failed_at: Option<Instant>,
 }
 
 impl RunningStream {
-    fn new(order: StreamOrder, task: Task<Infallible>) -> RunningStream {
+    fn new(order: StreamOrder, start: impl StartStream) -> RunningStream {
+        let (is_wanted, end) = oneshot::channel();
         RunningStream {
+            task: start(order.clone(), end),
             order,
-            task,
+            _is_wanted: is_wanted,
             failed_at: None,
         }
     }
 
+    /// Tells it to end in order. Returns its task, unless that has failed.
+    fn end(self) -> Option<Task<()>> {
+        self.failed_at.is_none().then_some(self.task)
+    }
+
     /// Reports a stream that has ended, and starts it again after a pause. The new one withdraws the report when it is open.
-    fn supervise(&mut self, reports: &AgentReports, start: impl Fn(StreamOrder) -> Task<Infallible>) {
+    fn supervise(&mut self, reports: &AgentReports, start: impl StartStream) {
         if let Some(failed_at) = self.failed_at {
             if failed_at.elapsed() >= RESTART_AFTER {
-                *self = RunningStream::new(self.order.clone(), start(self.order.clone()));
+                *self = RunningStream::new(self.order.clone(), start);
             }
         } else if let Some(Err(ended)) = (&mut self.task).now_or_never() {
             tracing::error!(deployment = %self.order.deployment, "the stream starts again, since {ended}");
@@ -290,23 +349,20 @@ async fn follow_orders(
     service: &Service,
     source: &Arc<dyn Connect>,
     open_files: Option<u64>,
+    streams: &mut Streams,
 ) -> Result<(), AgentError> {
     let reports = AgentReports::default();
-    let mut streams: BTreeMap<StreamKey, RunningStream> = BTreeMap::new();
     let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
     let mut probes: BTreeMap<StreamKey, (StreamOrder, Task<Infallible>)> = BTreeMap::new();
-    let budget = Arc::new(Budget::new(settings));
-    let start = |order: StreamOrder| {
-        host.spawn_watched(stream::run(
-            host.clone(),
-            settings.clone(),
-            service.clone(),
-            source.clone(),
-            reports.clone(),
-            budget.clone(),
-            order,
-        ))
+    let shared = stream::Shared {
+        host: host.clone(),
+        settings: settings.clone(),
+        service: service.clone(),
+        connect: source.clone(),
+        reports: reports.clone(),
+        budget: Arc::new(Budget::new(settings)),
     };
+    let start = |order, end| host.spawn_watched(stream::run(shared.clone(), order, end));
 
     let start_probe = |order: StreamOrder| {
         let watch = reports.watch_of(&order);
@@ -319,13 +375,11 @@ async fn follow_orders(
     // The digest of the orders that were applied last.
     let mut known_digest = None;
     loop {
-        for stream in streams.values_mut() {
-            stream.supervise(&reports, start);
-        }
+        streams.supervise(&reports, start);
 
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
         // late answer could put at risk.
-        let is_idle = is_key_accepted && streams.is_empty();
+        let is_idle = is_key_accepted && streams.running.is_empty();
         let wait = if is_idle { settings.orders_every } else { Duration::ZERO };
         let asked_at = Instant::now();
         let request = OrdersRequest {
@@ -351,11 +405,11 @@ async fn follow_orders(
 
                 if known_digest.is_none() || known_digest != reply.digest {
                     known_digest = reply.digest;
-                    let streams_before = streams.len();
-                    apply_orders(&mut streams, &reports, reply.deployments, start);
-                    service.set_streams(streams.len());
-                    if streams.len() > streams_before {
-                        warn_of_file_limit(streams.len(), open_files);
+                    let streams_before = streams.running.len();
+                    apply_orders(streams, &reports, reply.deployments, start);
+                    service.set_streams(streams.running.len());
+                    if streams.running.len() > streams_before {
+                        warn_of_file_limit(streams.running.len(), open_files);
                     }
                 }
             }
@@ -367,7 +421,7 @@ async fn follow_orders(
             Err(error) => tracing::error!("the service rejects this agent's request for orders: {}", error.message),
         }
 
-        let has_become_idle = !is_idle && is_key_accepted && streams.is_empty();
+        let has_become_idle = !is_idle && is_key_accepted && streams.running.is_empty();
         if has_become_idle {
             // The next request waits at the service, so no pause is needed here.
             continue;
@@ -404,19 +458,13 @@ fn start_trial(
 }
 
 /// Makes the running streams those that the orders name.
-fn apply_orders(
-    streams: &mut BTreeMap<StreamKey, RunningStream>,
-    reports: &AgentReports,
-    orders: Vec<DeploymentOrder>,
-    start: impl Fn(StreamOrder) -> Task<Infallible>,
-) {
+fn apply_orders(streams: &mut Streams, reports: &AgentReports, orders: Vec<DeploymentOrder>, start: impl StartStream) {
     reports.with_state(|state| state.seeds = seeds_of(&orders));
 
     let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
-    for order in prune_streams(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
+    for order in streams.prune(reports, wanted.map(|order| (order.key(), order)).collect()) {
         tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
-        let task = start(order.clone());
-        streams.insert(order.key(), RunningStream::new(order, task));
+        streams.running.insert(order.key(), RunningStream::new(order, start));
     }
 }
 
@@ -458,27 +506,6 @@ fn prune_trials(
     wanted
         .into_iter()
         .filter(|order| !trials.contains_key(&order.trial))
-        .collect()
-}
-
-/// Stops the streams that are no longer wanted, or wanted differently. Returns those that must be started.
-fn prune_streams(
-    streams: &mut BTreeMap<StreamKey, RunningStream>,
-    reports: &AgentReports,
-    wanted: BTreeMap<StreamKey, StreamOrder>,
-) -> Vec<StreamOrder> {
-    streams.retain(|key, running| {
-        let keep = wanted.get(key) == Some(&running.order);
-        if !keep {
-            reports.forget(&running.order);
-            tracing::info!(deployment = %key.0, member = key.1, "stopped streaming: the order was changed or withdrawn");
-        }
-        keep
-    });
-
-    wanted
-        .into_values()
-        .filter(|order| !streams.contains_key(&order.key()))
         .collect()
 }
 
@@ -557,10 +584,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_panics_or_hangs_is_reported_and_started_again() {
         let host = Host::real().unwrap();
-        let start = |_| host.spawn(pending());
-        for task in [host.spawn(async { panic!("a defect") }), host.spawn_watched(pending())] {
+        let start = |_, _| host.spawn(pending());
+        let panicking = RunningStream::new(order("a", "1").1, |_, _| host.spawn(async { panic!("a defect") }));
+        let hanging = RunningStream::new(order("a", "1").1, |_, _| host.spawn_watched(pending()));
+        for mut stream in [panicking, hanging] {
             let reports = AgentReports::default();
-            let mut stream = RunningStream::new(order("a", "1").1, task);
             tokio::time::sleep(2 * headwater_host::stall::PATIENCE).await;
 
             stream.supervise(&reports, start);
@@ -576,13 +604,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_is_kept_while_its_order_stands_and_replaced_when_the_uri_changes() {
-        let mut streams = BTreeMap::new();
+        let host = Host::real().unwrap();
+        let until_ended = |_, end: oneshot::Receiver<()>| host.spawn(end.map(drop));
+        let mut streams = Streams::default();
         for (key, order) in [order("a", "1"), order("b", "1"), order("c", "1")] {
-            let task = Host::real().unwrap().spawn(pending());
-            streams.insert(key, RunningStream::new(order, task));
+            streams.running.insert(key, RunningStream::new(order, until_ended));
         }
-        let kept = streams.values().next().unwrap().task.abort_handle();
-        let let_go = streams.values().nth(1).unwrap().task.abort_handle();
         let reports = AgentReports::default();
         for (_, order) in [order("a", "1"), order("b", "1")] {
             reports.set_problem(
@@ -592,15 +619,20 @@ mod tests {
                 }),
             );
         }
-        let start = prune_streams(
-            &mut streams,
-            &reports,
-            [order("a", "1"), order("b", "2"), order("d", "1")].into(),
-        );
+        let start = streams.prune(&reports, [order("a", "1"), order("b", "2"), order("d", "1")].into());
         let names: Vec<&str> = start.iter().map(|order| order.deployment.as_str()).collect();
         assert_eq!(names, ["b", "d"]);
-        assert!(!kept.is_aborted() && let_go.is_aborted());
-        assert_eq!(streams.len(), 1);
+        assert_eq!((streams.running.len(), streams.ending.len()), (1, 2));
+        assert!(
+            join_all(streams.ending).await.iter().all(Result::is_ok),
+            "they end in order"
+        );
+        assert!(
+            streams
+                .running
+                .values_mut()
+                .all(|kept| (&mut kept.task).now_or_never().is_none())
+        );
         let reported: Vec<String> = reports
             .problems()
             .iter()

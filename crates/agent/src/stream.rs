@@ -8,12 +8,14 @@
 //! - [`StreamError::Reopen`]: something has changed or was interrupted. The next round starts after a pause.
 //! - [`StreamError::Fault`]: a *problem*, which users should see. It is reported first: in polls if the stream was ever open, and
 //!   otherwise with the agent's requests for orders.
+//!
+//! However a round or the whole stream ends, its [`Tail`] then sends the entries that it holds.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::stall::{Stalled, unless_stalled};
+use headwater_host::stall::unless_stalled;
 use headwater_host::{Backoff, Host};
 use headwater_model::{Feature, Incarnation, Level, ReplicaSetId};
 use headwater_mongo::lookalikes;
@@ -31,8 +33,9 @@ use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Connect, Hello, Member, Source, outsider};
+use crate::tail::Tail;
 use crate::tail::peer_wait::PeerWait;
-use crate::{poll, scan, sharding, tail};
+use crate::{poll, scan, sharding};
 
 /// How long a problem is only reported before the source is tried again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
@@ -41,16 +44,27 @@ const REJECTED_FOR: Duration = Duration::from_secs(5);
 /// After a stream has run for so long, its next failure gets the shortest pause again.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
 
-/// Streams one deployment without end. To stop it, drop the future.
-pub async fn run(
-    host: Host,
-    settings: Arc<AgentSettings>,
-    service: Service,
-    connect: Arc<dyn Connect>,
-    reports: AgentReports,
-    budget: Arc<Budget>,
-    order: StreamOrder,
-) -> Infallible {
+/// What all streams of an agent work with.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub host: Host,
+    pub settings: Arc<AgentSettings>,
+    pub service: Service,
+    pub connect: Arc<dyn Connect>,
+    pub reports: AgentReports,
+    pub budget: Arc<Budget>,
+}
+
+/// Streams one deployment until `end` resolves. From then on it reports nothing, and returns within a few seconds.
+pub(crate) async fn run(shared: Shared, order: StreamOrder, end: impl Future) {
+    let Shared {
+        host,
+        settings,
+        service,
+        connect,
+        reports,
+        budget,
+    } = shared;
     let mut stream = Stream {
         finder: SourceFinder::new(connect, settings.source_timeout, reports.clone(), order.clone()),
         watch: reports.watch_of(&order),
@@ -66,13 +80,33 @@ pub async fn run(
         peer_wait: PeerWait::default(),
     };
 
+    let mut tail = None;
+    tokio::select! {
+        biased;
+        _ = end => {}
+        never = repeat_rounds(&mut stream, &mut tail) => match never {},
+    }
+    end_tail(&mut tail).await;
+}
+
+async fn end_tail(tail: &mut Option<Tail>) {
+    if let Some(tail) = tail {
+        tail.end().await;
+    }
+    *tail = None;
+}
+
+/// Opens the stream again and again. The tail of the present round is in `tail`, where it outlasts this future.
+async fn repeat_rounds(stream: &mut Stream, tail: &mut Option<Tail>) -> Infallible {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let started = tokio::time::Instant::now();
-        let Err(error) = stream.open_stream().await else {
-            continue;
-        };
-        if started.elapsed() > STEADY_AFTER {
+        let ended = stream.open_stream(tail).await;
+        let was_steady = started.elapsed() > STEADY_AFTER;
+        end_tail(tail).await;
+
+        let Err(error) = ended else { continue };
+        if was_steady {
             backoff.reset();
         }
 
@@ -130,7 +164,7 @@ struct Stream {
 
 impl Stream {
     /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
-    async fn open_stream(&mut self) -> Result<(), StreamError> {
+    async fn open_stream(&mut self, tail: &mut Option<Tail>) -> Result<(), StreamError> {
         let (source, node, hello) = self.finder.find().await?;
 
         // What is wrong with a server that rejects this command shows in the following ones.
@@ -193,7 +227,7 @@ impl Stream {
             filter: reply.filter.clone(),
             access,
         };
-        run_parts(Arc::new(ctx), reply).await
+        run_parts(Arc::new(ctx), reply, tail).await
     }
 
     /// The name under which the service stores the replica set.
@@ -315,13 +349,8 @@ impl Stream {
     }
 }
 
-/// The error for a scan, tail or poll that hangs. Each is watched separately, since the others keep the stream's task awake.
-fn hang_error(stalled: Stalled) -> StreamError {
-    StreamError::Reopen(format!("a part of it hung: {stalled}"))
-}
-
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
-async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
+async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply, tail: &mut Option<Tail>) -> Result<(), StreamError> {
     // A login that lacks a privilege only tails.
     let sync = if ctx.access.lack.is_none() {
         reply.sync.as_ref()
@@ -332,9 +361,13 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
     let unfinished_scan = sync.and_then(|sync| sync.begun.as_ref()).filter(|begun| !begun.ended);
     let initial_sync = async {
         let ended = if must_begin {
-            unless_stalled(scan::begin::begin(&ctx)).await.map_err(hang_error)?
+            unless_stalled(scan::begin::begin(&ctx))
+                .await
+                .map_err(StreamError::hung)?
         } else if let Some(begun) = unfinished_scan {
-            unless_stalled(scan::run(&ctx, begun)).await.map_err(hang_error)?
+            unless_stalled(scan::run(&ctx, begun))
+                .await
+                .map_err(StreamError::hung)?
         } else {
             Ok(())
         };
@@ -354,15 +387,15 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
 
     let tailing = async {
         match reply.tail.clone() {
-            Some(order) => unless_stalled(tail::run(&ctx, order)).await.map_err(hang_error)?,
+            Some(order) => tail.insert(Tail::new(ctx.clone(), order)).until_error().await,
             None => std::future::pending().await,
         }
     };
 
     let polling = async {
         loop {
-            match unless_stalled(poll::run(&ctx)).await.map_err(hang_error)? {
-                // The source may be gone for good, and the end of the stream would drop what the tail has read.
+            match unless_stalled(poll::run(&ctx)).await.map_err(StreamError::hung)? {
+                // The source may be gone for good, and at the end of the stream the tail gets only a few seconds to send what it has read.
                 Err(StreamError::Fault(StreamProblem::Unreachable { .. }))
                     if ctx.status.unacknowledged.load(std::sync::atomic::Ordering::Relaxed) > 0 =>
                 {
@@ -376,7 +409,7 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
     tokio::select! {
         end = initial_sync => end,
         end = ctx.access.wait_until_outdated(&ctx.source) => Err(end),
-        end = tailing => end.map(|never| match never {}),
+        end = tailing => Err(end),
         end = polling => end.map(|never| match never {}),
     }
 }

@@ -6,6 +6,7 @@
 //! there.
 //!
 //! If reading ends, the other steps go on until the service has acknowledged everything: the source may be gone for good.
+//! A stream that ends for another reason ends its [`Tail`] in the same way, but waits only a few seconds for that.
 
 pub mod chain;
 pub(crate) mod peer_wait;
@@ -16,11 +17,14 @@ mod waits;
 mod width;
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse, FusedFuture};
 use headwater_host::Backoff;
+use headwater_host::stall::unless_stalled;
 use headwater_protocol::agent::TailOrder;
 use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::mpsc;
@@ -32,6 +36,9 @@ use crate::source::SourceError;
 const READ_AHEAD: usize = 3;
 /// Frames that wait between sealing and shipping.
 const SEALED_AHEAD: usize = 1;
+/// How long a tail that is ended may take to send what it has read. That is enough to try a second daemon after one that is
+/// silent, and half of the time that a container gets to stop.
+const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why the steps stopped.
 pub enum Stop {
@@ -53,13 +60,57 @@ impl From<SourceError> for Stop {
     }
 }
 
+/// The tail of a stream. It outlives the other parts, so that it can send the entries that it holds.
+pub(crate) struct Tail {
+    ctx: Arc<StreamContext>,
+    work: Fuse<BoxFuture<'static, StreamError>>,
+}
+
+impl Tail {
+    /// A tail from `order` on. It works only while one of its methods is awaited.
+    pub fn new(ctx: Arc<StreamContext>, order: TailOrder) -> Tail {
+        let own_ctx = ctx.clone();
+        let work = async move {
+            match unless_stalled(run(&own_ctx, order)).await {
+                Ok(Err(error)) => error,
+                Err(stalled) => StreamError::hung(stalled),
+            }
+        };
+        Tail {
+            ctx,
+            work: work.boxed().fuse(),
+        }
+    }
+
+    /// Tails the oplog until an error ends the stream. Dropping this future loses nothing.
+    pub async fn until_error(&mut self) -> StreamError {
+        (&mut self.work).await
+    }
+
+    /// Stops reading, and sends what was read. Dropping this future loses nothing.
+    pub async fn end(&mut self) {
+        if self.work.is_terminated() {
+            return;
+        }
+
+        self.ctx.status.is_ending.send_replace(true);
+        if tokio::time::timeout(ENDS_WITHIN, &mut self.work).await.is_err() {
+            tracing::warn!(
+                set = %self.ctx.set,
+                "no daemon has taken the last oplog entries, so the next stream reads them from the source again"
+            );
+        }
+    }
+}
+
 /// Tails the oplog from `order` on, until the stream ends.
-pub async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, StreamError> {
+async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, StreamError> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
     loop {
         match read_seal_and_ship(ctx, order.clone()).await {
             Ok(never) => match never {},
             Err(Stop::End(error)) => return Err(error),
+            Err(Stop::Elsewhere(_)) if *ctx.status.is_ending.borrow() => return Err(StreamError::ended()),
             Err(Stop::Elsewhere(tail)) => {
                 tracing::info!(
                     set = %ctx.set, from = %order.after, to = %tail.after,

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
 use headwater_cluster::{Command, Deployment, State, holds};
-use headwater_model::{DeploymentName, Feature, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
+use headwater_model::{DeploymentName, Feature, KeyName, NamespaceFilter, ReplicaSetId, Ts, limits, readable, redact};
 use headwater_mongo::lookalikes;
 use headwater_node::context::NodeContext;
 use headwater_node::eraser::Eraser;
@@ -18,6 +18,7 @@ use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::objects::log_failed_cleanup;
 
+use crate::present::Presence;
 use crate::router::{Router, SHORT};
 use crate::source_guard;
 use crate::status::StatusViews;
@@ -41,6 +42,7 @@ pub(crate) async fn set_stop_balancer(
 pub struct Deployments {
     pub(crate) ctx: NodeContext,
     pub(crate) router: Arc<Router>,
+    pub(crate) present: Arc<Presence>,
     pub(crate) status: Arc<StatusViews>,
 }
 
@@ -302,13 +304,21 @@ impl Deployments {
         }
     }
 
-    /// Changes a deployment by a command that needs no decision here, and shows the result.
-    pub async fn change_deployment(
-        &self,
-        name: &DeploymentName,
-        command: Command,
-    ) -> Result<DeploymentView, RequestError> {
-        submit(&self.ctx.control, command).await?;
+    /// Stops the backup of a deployment, or starts it again, and shows the result.
+    pub async fn set_active(&self, name: &DeploymentName, active: bool) -> Result<DeploymentView, RequestError> {
+        if !active {
+            // The agent sends what it holds when its stream ends, but the user may restore before it has heard of the stop.
+            self.present.flush(name, None, Ts::MAX).await;
+        }
+
+        submit(
+            &self.ctx.control,
+            Command::SetDeploymentActive {
+                name: name.clone(),
+                active,
+            },
+        )
+        .await?;
         self.deployment(name).await
     }
 

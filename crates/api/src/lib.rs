@@ -180,6 +180,7 @@ impl Api {
         let deployments = Arc::new(Deployments {
             ctx: ctx.clone(),
             router: router.clone(),
+            present: present.clone(),
             status: status.clone(),
         });
 

@@ -49,14 +49,21 @@ impl Presence {
             At::Snapshot(_) => None,
         };
 
-        if let Some(position) = position
-            && !self.member.only_reads()
-        {
-            let mut sets = self.ctx.sets_of(name);
-            sets.retain(|set| member.is_none_or(|member| set.set() == member));
-            join_all(sets.iter().map(|set| self.flush_if_before(set, position))).await;
+        if let Some(position) = position {
+            self.flush(name, member, position).await;
         }
         Present::IRRELEVANT
+    }
+
+    /// Has the agents send what they hold back of a deployment, or of one of its members, if that may be needed for a position.
+    pub(crate) async fn flush(&self, name: &DeploymentName, member: Option<&str>, position: Ts) {
+        if self.member.only_reads() {
+            return;
+        }
+
+        let mut sets = self.ctx.sets_of(name);
+        sets.retain(|set| member.is_none_or(|member| set.set() == member));
+        join_all(sets.iter().map(|set| self.flush_if_before(set, position))).await;
     }
 
     /// Has the agent send what it holds back, if the stored oplog ends before a position. If that fails, the request itself

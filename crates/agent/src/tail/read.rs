@@ -1,8 +1,8 @@
 //! Reads entries and groups them into runs, by size or age. Survives elections, lost connections and lagging servers.
 //!
 //! A *run* has the entries of one oplog slice. `Reader::follow` finds a server that has the last entry that was read, and
-//! `Reader::read` tails it until an error or a `Pause`. Then `run` flushes the open run, and either tries again or ends the
-//! stream. `waits.rs` decides how long a run stays open, and `width.rs` how large it gets.
+//! `Reader::read` tails it until an error or a `Pause`. Then `keep_reading` flushes the open run, and either tries again or ends
+//! the stream. `waits.rs` decides how long a run stays open, and `width.rs` how large it gets.
 //!
 //! No entry may be missed, and positions do not show a gap. So each cursor starts *at* the last entry that was read, not after
 //! it:
@@ -13,6 +13,7 @@
 //! ```
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,7 +57,7 @@ pub fn slice_age(asked_ms: Option<u64>) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or(shortest).clamp(shortest, longest))
 }
 
-/// Reads entries after `after` without end. Runs go to `out`; when it is full, reading waits.
+/// Reads entries after `after` until the stream ends. Runs go to `out`; when it is full, reading waits.
 pub async fn run(
     ctx: &StreamContext,
     after: Optime,
@@ -69,9 +70,25 @@ pub async fn run(
         has_announced: false,
         width: Width::new(&ctx.budget.wide_tails),
         splitter: RunSplitter::new(slice_age),
+        closed: VecDeque::new(),
         out,
     };
 
+    tokio::select! {
+        biased;
+        () = ctx.status.until_ending() => {}
+        failed = keep_reading(&mut reader) => return failed,
+    }
+
+    let rest = reader.splitter.flush();
+    reader.send(rest).await;
+    Err(StreamError::ended().into())
+}
+
+/// Reads from one server after the other, until an error ends the stream. Wherever this is dropped, `reader` has every entry that
+/// was read and not handed on.
+async fn keep_reading(reader: &mut Reader<'_>) -> Result<Infallible, Stop> {
+    let ctx = reader.ctx;
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut primary_first = false;
     loop {
@@ -149,6 +166,8 @@ struct Reader<'a> {
     has_announced: bool,
     width: Width<'a>,
     splitter: RunSplitter,
+    /// The runs that wait for room in `out`. One that was lost there would leave a gap that nothing shows.
+    closed: VecDeque<Run>,
     out: mpsc::Sender<Run>,
 }
 
@@ -269,6 +288,7 @@ impl Reader<'_> {
             if has_new_entries {
                 silent_since = Instant::now();
                 self.ctx.status.set_source_position(self.last);
+                tracing::debug!(set = %self.ctx.set, last = %self.last.ts, "oplog entries were read");
             } else if silent_since.elapsed() > SILENCE {
                 if let Some(reason) = self.check_overtaken(&member).await? {
                     return Ok(Pause::Overtaken(reason));
@@ -383,11 +403,19 @@ impl Reader<'_> {
 
     /// Hands a closed run on to the upload, and waits while that has no room.
     async fn send(&mut self, run: Option<Run>) {
-        let Some(run) = run else { return };
-        self.ctx.status.unacknowledged.fetch_add(1, Ordering::Relaxed);
-        if self.out.send(run).await.is_err() {
-            // The next steps are being dropped, and so is this one.
-            std::future::pending::<()>().await;
+        if let Some(run) = run {
+            self.ctx.status.unacknowledged.fetch_add(1, Ordering::Relaxed);
+            self.closed.push_back(run);
+        }
+
+        while !self.closed.is_empty() {
+            let Ok(room) = self.out.reserve().await else {
+                // The next steps are being dropped, and so is this one.
+                return std::future::pending().await;
+            };
+            if let Some(run) = self.closed.pop_front() {
+                room.send(run);
+            }
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Deployments, and the points in time that each can be restored to.
 
-use headwater_cluster::Command;
-use headwater_model::{DeploymentName, NamespaceFilter};
+use headwater_model::NamespaceFilter;
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, DeploymentView, OplogAmount, Rewrapped, SourceChanged, Timeline,
 };
@@ -9,7 +8,7 @@ use headwater_protocol::agent::Accepted;
 
 use crate::access::Authorized;
 use crate::audit::Details;
-use crate::endpoint::{Answer, Endpoint, Handler, NoInput, delete, get, post};
+use crate::endpoint::{Answer, Endpoint, delete, get, post};
 use crate::permissions::Permission::{Operate, View};
 
 #[rustfmt::skip]
@@ -21,8 +20,8 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         delete("/api/v1/deployments/{name}", Operate, "deployment remove", "Moves a deployment with all its snapshots to the trash.", remove_deployment),
         post("/api/v1/deployments/{name}/source", Operate, "deployment update", "Changes the connection string of the source, after an agent has tried it.", change_source),
         post("/api/v1/deployments/{name}/filter", Operate, "deployment filter", "Replaces the filter that decides which collections are backed up.", set_filter),
-        post("/api/v1/deployments/{name}/stop", Operate, "deployment stop", "Stops the backup of a deployment. Its snapshots stay.", change(|name| Command::SetDeploymentActive { name, active: false })),
-        post("/api/v1/deployments/{name}/restart", Operate, "deployment restart", "Starts a stopped backup again.", change(|name| Command::SetDeploymentActive { name, active: true })),
+        post("/api/v1/deployments/{name}/stop", Operate, "deployment stop", "Stops the backup of a deployment. Its snapshots stay.", stop),
+        post("/api/v1/deployments/{name}/restart", Operate, "deployment restart", "Starts a stopped backup again.", restart),
         post("/api/v1/deployments/{name}/resync", Operate, "deployment resync", "Starts a new initial sync.", resync),
         post("/api/v1/deployments/{name}/rewrap", Operate, "key rotate", "Encrypts the data key of a deployment with the current master key.", rewrap),
         get("/api/v1/deployments/{name}/timeline", View, "timeline", "Shows which points in time can be restored.", timeline),
@@ -77,18 +76,16 @@ async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<Depl
         .await?)
 }
 
-/// Handles a change of a deployment that is a single command and needs no decision.
-fn change(command: fn(DeploymentName) -> Command) -> impl Handler<NoInput, DeploymentView> {
-    move |request: Authorized| submit(request, command)
-}
-
-async fn submit(request: Authorized, command: fn(DeploymentName) -> Command) -> Answer<DeploymentView> {
-    let name = request.deployment()?;
+async fn stop(request: Authorized) -> Answer<DeploymentView> {
     Ok(request
         .api
         .deployments
-        .change_deployment(&name, command(name.clone()))
+        .set_active(&request.deployment()?, false)
         .await?)
+}
+
+async fn restart(request: Authorized) -> Answer<DeploymentView> {
+    Ok(request.api.deployments.set_active(&request.deployment()?, true).await?)
 }
 
 async fn resync(request: Authorized) -> Answer<DeploymentView> {
