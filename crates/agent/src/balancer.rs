@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
+use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{BalancerCommand, BalancerOrder, BalancerOutcome, BalancerReport};
 
+use crate::repeats::repeated;
 use crate::source::{Member, Source, SourceError};
 
 /// Older orders are ignored. If this process was paused, another one may have restored the balancer in the meantime. To
@@ -21,7 +23,7 @@ const OFF: &str = "off";
 const FULL: &str = "full";
 
 /// Carries out an order. `None`: the config servers cannot be asked now; the service repeats the order.
-pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<BalancerReport> {
+pub async fn carry_out(set: &ReplicaSetId, source: &Source, order: &BalancerOrder) -> Option<BalancerReport> {
     let outcome = match source.primary().await {
         Ok((primary, _)) => execute(&primary, &order.request).await,
         Err(error) => Err(error),
@@ -35,7 +37,7 @@ pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<Balance
             }
         }
         (Err(error), request) => {
-            tracing::warn!(?request, %error, "cannot read or change the balancer's state; trying again");
+            repeated!(warn, set, %set, ?request, %error, "cannot read or change the balancer's state; trying again");
             return None;
         }
     };

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::ability::SourceWatch;
 use crate::access::Access;
 use crate::budget::Budget;
+use crate::repeats::repeated;
 use crate::scan::plan::DocumentCount;
 use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
@@ -103,7 +104,9 @@ impl From<SourceError> for StreamError {
 impl From<RequestError> for StreamError {
     fn from(error: RequestError) -> Self {
         if error.kind == RequestErrorKind::Invalid {
-            tracing::error!(
+            repeated!(
+                error,
+                (),
                 "the service rejected a request of this agent as invalid: {}",
                 error.message
             );

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::context::StreamError;
 use crate::orders::{AgentReports, StreamOrder};
+use crate::repeats::repeated;
 use crate::sharding;
 use crate::source::{Connect, Hello, Member, Source, SourceError, outsider};
 
@@ -78,7 +79,7 @@ impl SourceFinder {
             && let Some(seeds) = seeds
             && let Ok(found) = connect_to(&seeds).await
         {
-            tracing::warn!(
+            repeated!(warn, &self.order.deployment,
                 deployment = %self.order.deployment,
                 "the connection string leads to no member, so those that were last seen are read: update it with \
                  `headwater deployment update {} --uri URI`",

@@ -15,7 +15,7 @@
 //! - `stream`: one deployment, from connecting until an error ends the stream.
 //! - [`tail`], [`scan`], [`poll`]: the three parts of a stream. [`context`]: what they share.
 //! - [`service_client`]: the calls to the service, over [`http`]. [`source`]: the replica set, through the driver.
-//! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them.
+//! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them, as is `repeats`, which limits the log.
 
 pub mod ability;
 pub mod access;
@@ -30,6 +30,7 @@ pub mod http;
 pub mod orders;
 pub mod poll;
 mod position;
+mod repeats;
 pub mod scan;
 pub mod service_client;
 pub mod settings;

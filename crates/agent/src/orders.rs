@@ -28,6 +28,7 @@ use crate::ability::{self, SourceWatch};
 use crate::budget::Budget;
 use crate::finder::SourceFinder;
 use crate::http::Http;
+use crate::repeats::{self, repeated};
 use crate::service_client::{HttpTransport, InvalidService, Service};
 use crate::settings::AgentSettings;
 use crate::source::Connect;
@@ -86,8 +87,16 @@ pub async fn run_with(
     let service = Service::new(host.clone(), &settings, connections.service)?;
     let settings = Arc::new(settings);
     let mut streams = Streams::default();
+    let following = follow_orders(
+        &host,
+        &settings,
+        &service,
+        &connections.source,
+        connections.open_files,
+        &mut streams,
+    );
     let ended = tokio::select! {
-        end = follow_orders(&host, &settings, &service, &connections.source, connections.open_files, &mut streams) => end,
+        end = repeats::share(following) => end,
         _ = stop.wait_for(|stop| *stop) => Ok(()),
     };
     streams.end_all().await;
@@ -108,10 +117,10 @@ pub struct StreamOrder {
 }
 
 /// Identifies a stream.
-type StreamKey = (DeploymentName, Option<String>);
+pub(crate) type StreamKey = (DeploymentName, Option<String>);
 
 impl StreamOrder {
-    fn key(&self) -> StreamKey {
+    pub(crate) fn key(&self) -> StreamKey {
         (self.deployment.clone(), self.member.clone())
     }
 
@@ -221,7 +230,7 @@ impl RunningStream {
                 *self = RunningStream::new(self.order.clone(), start);
             }
         } else if let Some(Err(ended)) = (&mut self.task).now_or_never() {
-            tracing::error!(deployment = %self.order.deployment, "the stream starts again, since {ended}");
+            repeated!(error, self.order.key(), deployment = %self.order.deployment, "the stream starts again, since {ended}");
             self.failed_at = Some(Instant::now());
 
             // The text of a panic may quote a document, so it is not sent to the service.
@@ -362,12 +371,12 @@ async fn follow_orders(
         reports: reports.clone(),
         budget: Arc::new(Budget::new(settings)),
     };
-    let start = |order, end| host.spawn_watched(stream::run(shared.clone(), order, end));
+    let start = |order, end| host.spawn_watched(repeats::share(stream::run(shared.clone(), order, end)));
 
     let start_probe = |order: StreamOrder| {
         let watch = reports.watch_of(&order);
         let finder = SourceFinder::new(source.clone(), settings.source_timeout, reports.clone(), order);
-        host.spawn(ability::probe_regularly(finder, watch))
+        host.spawn(repeats::share(ability::probe_regularly(finder, watch)))
     };
 
     let mut is_key_accepted = false;
@@ -418,7 +427,12 @@ async fn follow_orders(
                     return Err(AgentError::Key(error.message));
                 }
             }
-            Err(error) => tracing::error!("the service rejects this agent's request for orders: {}", error.message),
+            Err(error) => repeated!(
+                error,
+                (),
+                "the service rejects this agent's request for orders: {}",
+                error.message
+            ),
         }
 
         let has_become_idle = !is_idle && is_key_accepted && streams.running.is_empty();

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::comparison::Comparisons;
 use crate::context::{StreamContext, StreamError};
+use crate::repeats::repeated;
 use crate::scan::{begin, listing};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
@@ -97,7 +98,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
 
         if let Some(order) = reply.balancer
             && asked_at.elapsed() < balancer::ORDER_VALID_FOR
-            && let Some(report) = balancer::carry_out(&ctx.source, &order).await
+            && let Some(report) = balancer::carry_out(&ctx.set, &ctx.source, &order).await
         {
             ctx.status.change(|state| state.balancer = Some(report));
             // A checkpoint waits for this report, so poll again at once.
@@ -192,7 +193,7 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
             at,
         }),
         Err(error) => {
-            tracing::warn!(set = %ctx.set, %error, "cannot write the no-op entry of a checkpoint; trying again");
+            repeated!(warn, &ctx.set, set = %ctx.set, %error, "cannot write the no-op entry of a checkpoint; trying again");
             None
         }
     }

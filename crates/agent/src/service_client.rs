@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 pub use self::body::Body;
+use crate::repeats::repeated;
 use crate::settings::AgentSettings;
 
 /// One POST request.
@@ -326,6 +327,7 @@ impl Service {
                 _ => 1.0,
             };
             let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {} s", answer_timeout.as_secs())));
+            let has_answered = posted.is_ok();
             let reason = match posted.and_then(|(status, body)| outcome(status, &body)) {
                 Ok(outcome) => return outcome,
                 Err(reason) => reason,
@@ -340,9 +342,8 @@ impl Service {
             );
             drop(permit);
             let wait = backoff.after_failure(self.host.entropy.number()).mul_f64(factor);
-            if backoff.failures().is_power_of_two() {
-                tracing::warn!(service = %url, path, attempt = backoff.failures(), "{reason}; trying again");
-            }
+            let attempt = backoff.failures();
+            repeated!(warn, (url, has_answered), service = %url, path, attempt, "{reason}; trying again");
             tokio::time::sleep(wait).await;
         }
     }

@@ -29,6 +29,8 @@ pub use hello::Hello;
 pub use member::Member;
 use oplog::ReadConcern;
 
+use crate::repeats::repeated;
+
 /// How long a member may take to answer before the next one is tried.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
@@ -147,7 +149,12 @@ impl Source {
                 match node.reach_unless_stalled(at).await {
                     Ok(newest) => return Ok((node, newest)),
                     Err(error) if error.is_overloaded() => return Err(error),
-                    Err(error) => tracing::warn!("another member than {} is read: {error}", node.address()),
+                    Err(error) => repeated!(
+                        warn,
+                        node.address(),
+                        "another member than {} is read: {error}",
+                        node.address()
+                    ),
                 }
             }
             if !has_listed_others {

@@ -12,6 +12,7 @@
 //! However a round or the whole stream ends, its [`Tail`] then sends the entries that it holds.
 
 use std::convert::Infallible;
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use crate::budget::Budget;
 use crate::context::{Status, StreamContext, StreamError};
 use crate::finder::SourceFinder;
 use crate::orders::{AgentReports, StreamOrder};
+use crate::repeats::{self, repeated};
 use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
@@ -43,6 +45,8 @@ const FAULT_PAUSE: Duration = Duration::from_secs(3);
 const REJECTED_FOR: Duration = Duration::from_secs(5);
 /// After a stream has run for so long, its next failure gets the shortest pause again.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
+/// After so many short rounds in a row, a new one is part of a lasting failure. A change of a deployment causes one or two.
+const KEEPS_FAILING_AFTER: u32 = 3;
 
 /// What all streams of an agent work with.
 #[derive(Clone)]
@@ -76,6 +80,7 @@ pub(crate) async fn run(shared: Shared, order: StreamOrder, end: impl Future) {
         order,
         opened_as: None,
         rejected_since: None,
+        keeps_failing: false,
         stalls: Stalls::default(),
         peer_wait: PeerWait::default(),
     };
@@ -109,12 +114,15 @@ async fn repeat_rounds(stream: &mut Stream, tail: &mut Option<Tail>) -> Infallib
         if was_steady {
             backoff.reset();
         }
+        stream.keeps_failing = backoff.failures() >= KEEPS_FAILING_AFTER;
 
         let deployment = &stream.order.deployment;
         match error {
-            StreamError::Reopen(reason) => tracing::info!(%deployment, "opening the stream again: {reason}"),
+            StreamError::Reopen(reason) => {
+                repeated!(info, (stream.order.key(), kind_of(&reason)), %deployment, "opening the stream again: {reason}")
+            }
             StreamError::Fault(problem) => {
-                tracing::error!(%deployment, "{problem}");
+                repeated!(error, (stream.order.key(), discriminant(&problem)), %deployment, "{problem}");
                 stream.watch.record(Some(&problem));
                 stream.record_rejection(None);
                 stream.report(problem).await;
@@ -122,6 +130,11 @@ async fn repeat_rounds(stream: &mut Stream, tail: &mut Option<Tail>) -> Infallib
         }
         tokio::time::sleep(backoff.after_failure(stream.host.entropy.number())).await;
     }
+}
+
+/// A reason without its positions, times and other numbers, which differ between attempts.
+fn kind_of(reason: &str) -> String {
+    reason.replace(|letter: char| letter.is_ascii_hexdigit(), "")
 }
 
 /// The name of the replica set that a server belongs to. A problem if the server holds no data.
@@ -157,6 +170,8 @@ struct Stream {
     opened_as: Option<(ReplicaSetId, Incarnation)>,
     /// Since when the service rejects every attempt to open the stream.
     rejected_since: Option<tokio::time::Instant>,
+    /// Whether the last few rounds have all failed soon.
+    keeps_failing: bool,
     /// This and `peer_wait` belong to the scan and the tail. They are kept here so that they outlast a round.
     stalls: Stalls,
     peer_wait: PeerWait,
@@ -260,7 +275,7 @@ impl Stream {
             source_id: node.set_id().await?,
         };
         if let (Some(shard), None) = (&request.shard, &self.order.member) {
-            tracing::warn!(
+            repeated!(warn, set,
                 %set, shard,
                 "this replica set is a shard; backed up by itself, it cannot be restored consistently with the other \
                  shards: add its cluster by a connection string to the config servers or to a mongos"
@@ -270,10 +285,12 @@ impl Stream {
         let reply = self.service.open(set, &request).await;
         self.record_rejection(reply.as_ref().err());
         let reply = reply?;
-        tracing::info!(
-            %set, incarnation = %reply.incarnation, server = node.address(), sync = reply.sync.is_some(),
-            after = reply.tail.as_ref().map(|tail| tail.after.ts.to_string()), "stream opened"
-        );
+        if !self.keeps_failing || repeats::count(set).is_some() {
+            tracing::info!(
+                %set, incarnation = %reply.incarnation, server = node.address(), sync = reply.sync.is_some(),
+                after = reply.tail.as_ref().map(|tail| tail.after.ts.to_string()), "stream opened"
+            );
+        }
         Ok((request, reply))
     }
 

@@ -30,6 +30,7 @@ use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::mpsc;
 
 use crate::context::{StreamContext, StreamError};
+use crate::repeats::repeated;
 use crate::source::SourceError;
 
 /// Slices that wait between reading and sealing.
@@ -95,7 +96,7 @@ impl Tail {
 
         self.ctx.status.is_ending.send_replace(true);
         if tokio::time::timeout(ENDS_WITHIN, &mut self.work).await.is_err() {
-            tracing::warn!(
+            repeated!(warn, &self.ctx.set,
                 set = %self.ctx.set,
                 "no daemon has taken the last oplog entries, so the next stream reads them from the source again"
             );
@@ -112,7 +113,7 @@ async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, St
             Err(Stop::End(error)) => return Err(error),
             Err(Stop::Elsewhere(_)) if *ctx.status.is_ending.borrow() => return Err(StreamError::ended()),
             Err(Stop::Elsewhere(tail)) => {
-                tracing::info!(
+                repeated!(info, &ctx.set,
                     set = %ctx.set, from = %order.after, to = %tail.after,
                     "the tail continues at another position"
                 );

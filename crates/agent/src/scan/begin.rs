@@ -12,6 +12,7 @@ use headwater_protocol::frame::{self, FrameKind};
 use super::versions::{BARRIER_TIMEOUT_MS, compatibility};
 use super::{catalog, listing};
 use crate::context::{StreamContext, StreamError};
+use crate::repeats::repeated;
 use crate::source::hello::optime;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
@@ -135,7 +136,7 @@ async fn describe_collections(ctx: &StreamContext, node: &Member) -> Result<(Vec
     }
 
     for remark in listing.remarks.lines() {
-        tracing::warn!(set = %ctx.set, "{remark}");
+        repeated!(warn, (&ctx.set, &remark), set = %ctx.set, "{remark}");
     }
     Ok((payload, count))
 }

@@ -21,6 +21,7 @@ use super::quick::QuickScan;
 use super::read::{self, ScannedRun};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
+use crate::repeats;
 use crate::service_client::Body;
 
 /// So many pieces wait, and are sealed together: about one reply of the server. Handing each to another thread by itself would
@@ -102,11 +103,11 @@ pub async fn run(
 ) -> Result<(CollectionUuid, Outcome), StreamError> {
     let uuid = job.part.collection;
     let host = ctx.host.clone();
-    let task = host.spawn(async move {
+    let task = host.spawn(repeats::share(async move {
         // This wait is not watched for hangs. It comes before taking a slot, or waiting parts could starve the first.
         job.start_gate.wait().await;
         watch_for_hang(Box::pin(read_seal_and_ship(&ctx, &scan_node, job))).await
-    });
+    }));
 
     match excused(task).await {
         Ok(Ok(result)) => result.map(|outcome| (uuid, outcome)),

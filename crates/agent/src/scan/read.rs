@@ -25,6 +25,7 @@ use super::plan::{DocumentCount, ResumeToken, ScanPosition};
 use super::{listing, stalls};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
+use crate::repeats::repeated;
 use crate::source::member::major_minor;
 use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
 
@@ -128,7 +129,7 @@ async fn read_with_retries(
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.
             let wait = retries.overloads.after_failure(ctx.host.entropy.number());
-            tracing::warn!(collection = %reader.job.name, "the scan pauses for {} s: {error}", wait.as_secs());
+            repeated!(warn, &ctx.set, collection = %reader.job.name, "the scan pauses for {} s: {error}", wait.as_secs());
             tokio::time::sleep(wait).await;
             continue;
         }
@@ -147,7 +148,7 @@ async fn read_with_retries(
         {
             scan_node.avoid(&member).await;
         }
-        tracing::warn!(collection = %reader.job.name, part = reader.job.part.part, "the scan was interrupted: {error}");
+        repeated!(warn, &ctx.set, collection = %reader.job.name, part = reader.job.part.part, "the scan was interrupted: {error}");
         tokio::time::sleep(wait).await;
     }
 }
@@ -361,7 +362,7 @@ impl Reader {
         if let ScanPosition::Natural(Some(token)) = &self.position
             && process.as_ref() != Some(&token.process)
         {
-            tracing::info!(
+            repeated!(info, (&ctx.set, self.job.part.collection),
                 collection = %self.job.name,
                 "reading the collection again from the start: its server changed or was restarted"
             );

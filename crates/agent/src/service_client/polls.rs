@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::{JSON, Queue, Service, json, path};
 use crate::capacity::BATCH_OPEN_FOR;
+use crate::repeats;
 
 #[derive(Clone)]
 struct Report {
@@ -66,7 +67,7 @@ impl Service {
         let mut batch = self.batch.0.lock();
         // After an outage all streams poll at one tick, so one may need several batches.
         if batch.len().is_multiple_of(limits::POLLS_PER_BATCH) {
-            self.host.spawn(self.clone().send_batch()).detach();
+            self.host.spawn(repeats::share(self.clone().send_batch())).detach();
         }
         batch.push((report, sender));
         reply

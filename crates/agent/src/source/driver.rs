@@ -17,6 +17,8 @@ use tokio::sync::OnceCell;
 use super::connect::{self, Connect, Replies, Servers, Target};
 use super::error::SourceError;
 
+use crate::repeats::repeated;
+
 /// A reply of the driver.
 pub type Reply = mongodb::raw_batch_cursor::RawBatch;
 
@@ -54,7 +56,7 @@ impl Connect for Driver {
         let redacted = |error: mongodb::error::Error| SourceError::of_driver(&error, &redactor);
         let parsed = ConnectionString::parse(uri).map_err(SourceError::Uri)?;
         for remark in parsed.warnings() {
-            tracing::info!("the source's connection string: {remark}");
+            repeated!(info, remark.to_string(), "the source's connection string: {remark}");
         }
 
         let mut options = parsed.options().await.map_err(redacted)?;
@@ -71,7 +73,11 @@ impl Connect for Driver {
             ConnectError::Unreachable(error) => redacted(error),
         })?;
         if let Some(pinned) = &pinned {
-            tracing::info!("reading only from the server in the connection string: {pinned}");
+            repeated!(
+                info,
+                pinned.to_string(),
+                "reading only from the server in the connection string: {pinned}"
+            );
         }
 
         let direct = pinned.is_some() || options.direct_connection == Some(true);
@@ -119,7 +125,11 @@ impl Deployment {
         let admin = self.client.database("admin");
         let asked = admin.run_command(bson::doc! { "ping": 1 }).with_options(options);
         if !matches!(tokio::time::timeout(TAGGED_WITHIN, asked).await, Ok(Ok(_))) {
-            tracing::warn!("no member with the tags of readPreferenceTags answers: reading from any other");
+            repeated!(
+                warn,
+                &self.uri,
+                "no member with the tags of readPreferenceTags answers: reading from any other"
+            );
         }
     }
 }

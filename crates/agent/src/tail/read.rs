@@ -35,6 +35,7 @@ use super::waits::{Content, Waits};
 use super::width::{Load, Width};
 use crate::capacity;
 use crate::context::{Demand, StreamContext, StreamError};
+use crate::repeats::repeated;
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
@@ -123,7 +124,7 @@ async fn keep_reading(reader: &mut Reader<'_>) -> Result<Infallible, Stop> {
         };
 
         let wait = backoff.after_failure(ctx.host.entropy.number());
-        tracing::warn!(set = %ctx.set, after = %reader.last, "the tail was interrupted: {reason}");
+        repeated!(warn, &ctx.set, set = %ctx.set, after = %reader.last, "the tail was interrupted: {reason}");
         if backoff.failures() >= TROUBLE_AFTER {
             ctx.status
                 .set_problem(Some(StreamProblem::Unreachable { detail: reason }));
@@ -188,7 +189,7 @@ impl Reader<'_> {
         match point {
             ResumePoint::At(member) => self.read(member, None).await,
             ResumePoint::AtPeer { peer, until } => {
-                tracing::info!(
+                repeated!(info, &self.ctx.set,
                     set = %self.ctx.set, peer = peer.address(), after = %self.last, %until,
                     "the member in the connection string lacks oplog entries: reading them from another one"
                 );

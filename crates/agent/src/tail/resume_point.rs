@@ -4,6 +4,7 @@
 use headwater_model::Optime;
 
 use super::peers;
+use crate::repeats::repeated;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, Source, SourceError};
 
@@ -114,7 +115,9 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
             Ok(ResumeCheck::Gone(_)) => {
                 primary_lost |= node.hello().await.is_ok_and(|hello| hello.primary);
             }
-            Err(error) => tracing::warn!(member = %address, "cannot be asked for the oplog position: {error}"),
+            Err(error) => {
+                repeated!(warn, address, member = %address, "cannot be asked for the oplog position: {error}")
+            }
         }
     }
 

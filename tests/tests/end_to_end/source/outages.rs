@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bson::{Document, doc};
+use headwater_tests::log_watch::LogWatch;
 use headwater_tests::shown::alert;
 use headwater_tests::verification::{comes_back, until_complete};
-use headwater_tests::{ReplicaSetSpec, TestEnvironment, filler_data};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,4 +71,39 @@ async fn a_member_that_was_no_member_for_a_moment_is_taken_up_again() -> Result<
     }
     source.primary().await?;
     comes_back(&env, &headwater, &source).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn an_agent_logs_a_lasting_failure_once_a_minute_with_a_count() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    let wrong_login = source.uri().replace("mongodb://", "mongodb://nobody:wrong@");
+    for (name, uri) in [("default", source.uri()), ("refused", wrong_login)] {
+        headwater.json(&["deployment", "add", name, "--uri", &uri]).await?;
+    }
+    let mut log = LogWatch::from_now(&headwater.log("agent"))?;
+    headwater.start_agent().await?;
+    log.until_logged("source refuses").await?;
+    log.until_logged("the scan is complete").await?;
+    headwater.daemon()?.kill()?;
+
+    // Both the source and the service fail every few seconds from now on.
+    for failure in ["source refuses", "trying again"] {
+        let lines = until(failure, || {
+            let is_wanted = |line: &&str| line.contains(failure);
+            let lines = log
+                .seen()
+                .map(|seen| Vec::from_iter(seen.lines().filter(is_wanted).map(str::to_owned)));
+            async { lines.map(|lines| (lines.len() > 1).then_some(lines)) }
+        })
+        .await?;
+        let count = lines[1]
+            .split_once("count=")
+            .and_then(|(_, rest)| rest.split(' ').next()?.parse::<u64>().ok());
+        ensure!(!lines[0].contains("count=") && count > Some(2), "{lines:#?}");
+    }
+    Ok(())
 }
