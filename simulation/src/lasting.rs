@@ -19,15 +19,15 @@ use headwater_host::Host;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::admin::AddDeployment;
 use headwater_store::sealed::{Keyring, SealedObjects};
+use rand::RngCore;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent::AgentMachine;
 use crate::mongo::Shared;
 use crate::mongo::set::{self, Role};
 use crate::mongo::workload::{self, WorkloadDraw};
-use crate::names::{self, AGENTS};
+use crate::names;
 use crate::obstacles::{Obstacles, Service};
 use crate::oracle::progress::{self, Assignments, Standstill};
 use crate::oracle::standby::{self, StandbyOracle};
@@ -41,7 +41,7 @@ use crate::user::UserRequest;
 use crate::world::World;
 use crate::{bit_rot, trace, user_actions};
 use equipment::{Equipment, KeyService};
-use faults::{LastingFaults, Layout};
+use faults::{LastingDraw, LastingFaults, Layout};
 
 /// The name of the encrypted deployment.
 pub const DEPLOYMENT: &str = "safe";
@@ -89,9 +89,12 @@ struct Goal {
 /// Runs the phase. The world must be idle.
 pub async fn run(world: &Rc<World>) -> Result<(), Violation> {
     let rng = &mut world.parts.rng("lasting faults");
-    let phase = Phase::equip(world, rng)?;
-    let faults = LastingFaults::draw(rng, &phase.layout);
-    let strikes_in_initial_sync = rng.gen_bool(0.25);
+    let LastingDraw {
+        layout,
+        faults,
+        strikes_in_initial_sync,
+    } = LastingDraw::of(&world.parts.draw);
+    let phase = Phase::equip(world, layout, rng)?;
 
     let judged = async {
         phase.add_deployment().await?;
@@ -119,7 +122,7 @@ pub async fn run(world: &Rc<World>) -> Result<(), Violation> {
 
 impl<'a> Phase<'a> {
     /// Restarts the daemons with further settings, and starts standby agents.
-    fn equip(world: &'a Rc<World>, rng: &mut StdRng) -> Result<Phase<'a>, Violation> {
+    fn equip(world: &'a Rc<World>, layout: Layout, rng: &mut StdRng) -> Result<Phase<'a>, Violation> {
         trace::line("the phase of lasting faults begins");
         let parts = &world.parts;
         let reliable = StoreDraw {
@@ -143,8 +146,7 @@ impl<'a> Phase<'a> {
             daemon.borrow_mut().kill(rng.next_u64());
             daemon.borrow_mut().boot(parts);
         }
-        let agents = world.agents.len().max(rng.gen_range(1..=AGENTS.len()));
-        for at in world.agents.len()..agents {
+        for at in world.agents.len()..layout.agents.len() {
             let mut agent = AgentMachine::new(at, Clock::new(0, 0), &parts.draw);
             agent.boot(parts);
             world.standby_agents.borrow_mut().push(agent);
@@ -155,11 +157,6 @@ impl<'a> Phase<'a> {
         for (first, source) in parts.sets() {
             sets.push((ReplicaSetId::new(name.clone(), first.set()).map_err(failed)?, source));
         }
-        let layout = Layout {
-            daemons: names::DAEMONS[..world.daemons.len()].to_vec(),
-            agents: AGENTS[..agents].to_vec(),
-            sets: sets.iter().map(|(id, _)| id.set().to_owned()).collect(),
-        };
         Ok(Phase {
             world,
             equipment,

@@ -7,8 +7,10 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use simulation::lasting::faults::LastingDraw;
 use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants::Mutant;
+use simulation::obstacles::Service;
 use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::{Draw, Mode};
 use simulation::task_faults::{ALL_THE_TIME, AT_THE_START};
@@ -244,6 +246,62 @@ fn the_mutant_of_markers_is_found() {
 #[ignore = "mutants are in the matrix"]
 fn the_mutant_of_saved_listings_is_found() {
     is_found(Mutant::SavedListingTakenForWhole, Some(Drill::Costs(10)), "");
+}
+
+/// Requires that an oracle with this text finds the mutant within a few seeds whose lasting faults suit it, in one that passes
+/// without it. That phase comes last, so every other oracle has missed the mutant by then.
+fn is_found_under_lasting_faults(bug: Mutant, by: &str, suits: impl Fn(&LastingDraw) -> bool) {
+    let sound = Options {
+        mode: Mode::Lite,
+        ..SWARM
+    };
+    let mutated = Options {
+        mutant: Some(bug),
+        ..sound
+    };
+    let suitable = (0..).filter(|seed| suits(&LastingDraw::of(&Draw::of(*seed, Mode::Lite))));
+    let finds = |seed: &u64| run(*seed, mutated).violation.is_some_and(|text| text.contains(by));
+    let seed = suitable.take(8).find(finds).expect("no oracle sees the mutant");
+    none_failed(&[run(seed, sound)]);
+}
+
+/// How many machines lack a service under the lasting faults.
+fn lacking(draw: &LastingDraw, service: &Service) -> usize {
+    let lacked = draw.faults.obstacles.keys();
+    lacked.filter(|(_, lacked)| lacked == service).count()
+}
+
+fn only_source() -> Service {
+    Service::Source("rs0".to_owned())
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutants_of_placement_are_found() {
+    for (bug, service) in [
+        (Mutant::DaemonsHideAbilities, Service::Store),
+        (Mutant::AgentsHideAbilities, only_source()),
+    ] {
+        let suits = |draw: &LastingDraw| draw.faults.allow_progress(&draw.layout) && lacking(draw, &service) > 0;
+        is_found_under_lasting_faults(bug, "work goes to a process that can do it", suits);
+    }
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutants_of_notifications_are_found() {
+    let by = "a backup that stops has an alert";
+    let can_notify =
+        |draw: &LastingDraw| draw.faults.allow_notifications(&draw.layout) && !draw.faults.delay_decisions();
+
+    is_found_under_lasting_faults(Mutant::OnlyLeaderNotifies, by, |draw| {
+        let is_stopped = lacking(draw, &only_source()) == draw.layout.agents.len();
+        can_notify(draw) && is_stopped && lacking(draw, &Service::Channel) > 0
+    });
+    is_found_under_lasting_faults(Mutant::LostKeyUntold, by, |draw| {
+        let keyless = lacking(draw, &Service::MasterKey);
+        can_notify(draw) && keyless == draw.layout.daemons.len() && keyless == draw.faults.obstacles.len()
+    });
 }
 
 #[test]

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
+use rand::{Rng, SeedableRng};
 
+use crate::mongo::cluster::ClusterDraw;
+use crate::names::{AGENTS, DAEMONS};
 use crate::network::Peer;
 use crate::obstacles::{Obstacle, Service};
+use crate::scenario::Draw;
 
 /// The slowest flush with which elections must end, in milliseconds: two fsyncs of two seconds each.
 const FLUSH_MAX_MS: u64 = 4_000;
@@ -24,6 +27,36 @@ pub struct Layout {
     pub agents: Vec<Peer>,
     /// The replica sets.
     pub sets: Vec<String>,
+}
+
+/// What a seed gets in its last phase.
+#[derive(Clone, Debug)]
+pub struct LastingDraw {
+    /// The machines, including standby agents that join for the phase.
+    pub layout: Layout,
+    /// The faults.
+    pub faults: LastingFaults,
+    /// Whether the faults begin before the first snapshot.
+    pub strikes_in_initial_sync: bool,
+}
+
+impl LastingDraw {
+    /// Draws the last phase of a world.
+    pub fn of(draw: &Draw) -> LastingDraw {
+        let rng = &mut StdRng::seed_from_u64(draw.seed ^ u64::from_be_bytes(*b"lasting!"));
+        let agents = draw.agents.max(rng.gen_range(1..=AGENTS.len()));
+        let sets = draw.cluster.as_ref().map(ClusterDraw::set_names);
+        let layout = Layout {
+            daemons: DAEMONS[..draw.daemons].to_vec(),
+            agents: AGENTS[..agents].to_vec(),
+            sets: sets.unwrap_or_else(|| vec!["rs0".to_owned()]),
+        };
+        LastingDraw {
+            faults: LastingFaults::draw(rng, &layout),
+            strikes_in_initial_sync: rng.gen_bool(0.25),
+            layout,
+        }
+    }
 }
 
 /// A set of partial faults.
@@ -44,7 +77,7 @@ pub struct LastingFaults {
 impl LastingFaults {
     /// A coin decides about each kind of fault, which then hits most machines. Few such worlds could work, so in most seeds a
     /// random majority, one of its daemons and one agent are spared afterwards.
-    pub fn draw(rng: &mut StdRng, layout: &Layout) -> LastingFaults {
+    fn draw(rng: &mut StdRng, layout: &Layout) -> LastingFaults {
         let mut faults = LastingFaults::default();
         for service in [Service::Store, Service::Copy, Service::MasterKey, Service::Target] {
             if rng.gen_bool(0.4) {

@@ -79,6 +79,12 @@ impl ClusterDraw {
         self.accounts * DEPOSIT
     }
 
+    /// The names of the replica sets, beginning with the config servers.
+    pub fn set_names(&self) -> Vec<String> {
+        let shards = (0..self.members.len() - 1).map(|at| format!("sh{at}"));
+        std::iter::once("cfg".to_owned()).chain(shards).collect()
+    }
+
     fn chunks(&self) -> i64 {
         (self.accounts + self.chunk - 1) / self.chunk
     }
@@ -111,7 +117,9 @@ pub struct Cluster {
 impl Cluster {
     /// Creates a cluster in which every account has its deposit. `of` describes every replica set.
     pub fn new(mut seed: impl FnMut(&str) -> u64, draw: &ClusterDraw, of: &MongoDraw) -> Cluster {
-        let mut set = |at: usize, name: &str, role| {
+        let names = draw.set_names();
+        let mut set = |at: usize, role| {
+            let name = &names[at];
             let draw = MongoDraw {
                 members: draw.members[at],
                 skew_s: draw.skew_s[at],
@@ -119,11 +127,9 @@ impl Cluster {
             };
             Mongo::new(seed(&format!("mongo {name}")), name, role, draw)
         };
-        let mut config = set(0, "cfg", Role::ConfigServers);
+        let mut config = set(0, Role::ConfigServers);
         let shards = 1..draw.members.len();
-        let mut shards: Vec<Mongo> = shards
-            .map(|at| set(at, &format!("sh{}", at - 1), Role::Shard))
-            .collect();
+        let mut shards: Vec<Mongo> = shards.map(|at| set(at, Role::Shard)).collect();
         let mut rng = StdRng::seed_from_u64(seed("cluster"));
         let owners: Vec<usize> = (0..draw.chunks()).map(|_| rng.gen_range(0..shards.len())).collect();
         let uuid = CollectionUuid(rng.r#gen());
