@@ -296,7 +296,7 @@ impl Control {
     }
 
     /// Hands the leadership over like [`Control::disable_elections`], but this member stays, and may be elected again. The
-    /// `successor` is asked first.
+    /// `successor` is asked first, once it has the whole log. If it does not get that, this member keeps the lead.
     pub async fn step_down(&self, successor: Option<NodeId>) {
         /// The caller may be stopped as soon as this node no longer leads, and elections must not stay off then.
         struct Enable<'a>(&'a Members);
@@ -305,6 +305,16 @@ impl Control {
                 self.0.enable_elections();
             }
         }
+
+        let _pause = match successor {
+            Some(successor) => match self.members.pause_for(successor).await {
+                Some(pause) => Some(pause),
+                None => {
+                    return tracing::warn!(%successor, "the successor has not caught up, so this daemon keeps the lead");
+                }
+            },
+            None => None,
+        };
 
         let _afterwards = Enable(&self.members);
         self.members.disable_elections(successor).await;

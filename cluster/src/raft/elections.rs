@@ -113,6 +113,12 @@ impl Elections {
         Ok(())
     }
 
+    /// Whether this member stores a vote, or has a candidacy that waits for an earlier flush.
+    pub(crate) fn is_voting(&self) -> bool {
+        let has_stood = *self.stood_after.lock() == Some(self.activity.vote());
+        self.activity.is_storing_vote() || (has_stood && self.activity.waits_for_disk())
+    }
+
     /// Stands, unless the vote is no longer `vote`.
     async fn stand(&self, vote: Vote) -> Result<(), Fatal<u64>> {
         if self.activity.vote() == vote {

@@ -13,6 +13,7 @@ use headwater_host::{Host, Transport};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{BasicNode, ChangeMembers, ServerState};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use super::activity::{Activity, FLUSH_PATIENCE};
@@ -30,6 +31,8 @@ use crate::records::nodes::NodeId;
 const CHANGE_PATIENCE: Duration = Duration::from_secs(15);
 /// How long to wait until another member leads.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
+/// How long commands may wait for a successor to get the whole log: for the entry under way, and for its flush there.
+const CATCH_UP_PATIENCE: Duration = FLUSH_PATIENCE.saturating_mul(2);
 const CALL_PATIENCE: Duration = Duration::from_secs(60);
 
 /// A former leader has the longest log, so it would win again if it stood first. The others need up to three election timeouts:
@@ -50,6 +53,8 @@ pub(crate) struct Members {
     pub elections: Arc<Elections>,
     pub keep_alive: Arc<KeepAlive>,
     pub transport: Arc<dyn Transport>,
+    /// Held while an entry of commands is written.
+    pub writing: Arc<Mutex<()>>,
     /// Without a heartbeat for so long, the others may vote for a new leader.
     pub lease: Duration,
 }
@@ -182,6 +187,22 @@ impl Members {
         let mut metrics = self.raft.server_metrics();
         let is_shown = metrics.wait_for(|metrics| metrics.current_leader != Some(lost.0));
         self.activity.within(ELECTION_PATIENCE, is_shown).await;
+    }
+
+    /// Holds commands back until the guard is dropped, and waits until `successor` has the whole log. Without that, it would lose
+    /// the election to any voter with a faster disk. Returns `None` if it does not catch up in time.
+    pub(crate) async fn pause_for(&self, successor: NodeId) -> Option<MutexGuard<'_, ()>> {
+        let catch_up = async {
+            let pause = self.writing.lock().await;
+            let mut metrics = self.raft.metrics();
+            let has_whole_log = metrics.wait_for(|metrics| {
+                let stored = metrics.replication.as_ref().and_then(|all| *all.get(&successor.0)?);
+                stored.map(|id| id.index) == metrics.last_log_index
+            });
+            has_whole_log.await.ok()?;
+            Some(pause)
+        };
+        timeout(CATCH_UP_PATIENCE, catch_up).await.ok().flatten()
     }
 
     /// Lets this member lead again, some time after [`Members::disable_elections`].

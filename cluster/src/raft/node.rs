@@ -11,7 +11,7 @@ use headwater_host::{ExitReason, Host, Kv, Task, TaskEnded};
 use headwater_model::limits;
 use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy, StorageHelper};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
 
 use super::Raft;
@@ -113,6 +113,7 @@ impl Node {
             elections,
             keep_alive,
             transport: settings.transport.clone(),
+            writing: Arc::default(),
             lease: Duration::from_millis(settings.election_max_ms),
         };
 
@@ -123,6 +124,7 @@ impl Node {
             host: host.clone(),
             settings,
             deferred: None,
+            writing: members.writing.clone(),
             disk,
             _timers: timers,
         };
@@ -211,6 +213,8 @@ struct Proposer {
     settings: Settings,
     /// A command that did not fit into the last entry.
     deferred: Option<ProposerMessage>,
+    /// A leader that hands over holds this, so that its log does not grow.
+    writing: Arc<Mutex<()>>,
     disk: Disk,
     /// The tasks of elections and keep-alives, which end with this one.
     _timers: [Task<()>; 2],
@@ -351,6 +355,7 @@ impl Proposer {
 
     /// Writes one entry, and returns the responses and its index. After `Unknown`, the entry may or may not take effect.
     async fn write(&self, commands: Vec<Command>) -> Result<(Vec<Response>, u64), ControlError> {
+        let _writing = self.writing.lock().await;
         let write = self.raft.client_write(commands);
         match self.disk.activity.within(self.settings.submit_timeout, write).await {
             Some(Ok(written)) => Ok((written.data, written.log_id.index)),

@@ -75,7 +75,7 @@ impl Server {
     }
 
     async fn vote(&self, call: VoteCall) -> Answer<VoteAnswer> {
-        if call == VoteCall::probe() && self.activity.is_storing_vote() {
+        if call == VoteCall::probe() && self.elections.is_voting() {
             return Err(STORING_VOTE.to_owned());
         }
 

@@ -231,6 +231,33 @@ async fn a_leader_hands_over_and_all_members_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_busy_leader_hands_over_to_the_slow_member_that_it_names() {
+    let named = NodeId(2);
+    for (seed, flushes_ms) in (0..).zip([[0, 4000, 0], [3500, 3800, 0], [0, 600, 100], [0, 0, 0]]) {
+        let cluster = Cluster::with(seed, &flushes_ms).await;
+        let leader = cluster.control(NodeId(1));
+
+        let work = async {
+            for key in 0.. {
+                let _ = leader.submit(add_key(key)).await;
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        let hand_over = async {
+            sleep(Duration::from_secs(10)).await;
+            leader.step_down(Some(named)).await;
+            cluster.successor(Some(NodeId(1))).await
+        };
+        tokio::select! {
+            biased;
+            successor = hand_over => assert_eq!(successor, named, "{}", cluster.case),
+            () = work => {}
+        }
+        cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "takes two minutes"]
 async fn elections_end_with_many_more_seeds() {
     for seed in SEEDS..10 * SEEDS {
