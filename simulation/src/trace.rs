@@ -36,6 +36,7 @@ pub const MARKS: &[&str] = &[
     "actor: message lost",
     "agent killed",
     "agent: request timed out",
+    "check: the oplog grew while it was read",
     "checkpoint: given up",
     "checkpoint: sealed",
     "clock set",

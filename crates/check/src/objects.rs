@@ -180,7 +180,7 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the oplog of one incarnation, from where this check or the cycle of scrubs has left off.
+    /// Reads the oplog of one incarnation, from where this check or the cycle of scrubs has left off, to its present end.
     async fn walk(
         &mut self,
         incarnation: Incarnation,
@@ -198,6 +198,8 @@ impl Run {
 
         let mut walk = store.walk(from)?;
         let start = walk.position();
+        let tip = || store.range().map(|(_, tip)| tip);
+        let mut end = tip();
         let began = Instant::now();
         let mut bytes = 0;
         while let Some(walked) = walk.next().await? {
@@ -220,6 +222,7 @@ impl Run {
                 // A slice that was missing has its place in the index now.
                 store.refresh().await?;
                 walk = store.walk(Some(walk.position()))?;
+                end = tip();
             } else {
                 self.record_walked(incarnation, walked).await?;
             }
@@ -230,6 +233,12 @@ impl Run {
                 self.throttle(began, bytes).await;
             }
             self.report_progress().await?;
+
+            // The oplog may grow faster than it is checked, so the rest is left to the next check.
+            if Some(walk.position()) > end {
+                tracing::trace!(target: "mark", "check: the oplog grew while it was read");
+                break;
+            }
         }
         Ok(())
     }

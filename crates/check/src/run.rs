@@ -209,11 +209,14 @@ impl Run {
             Box::pin(super::oplog_damage::confirm_suspected(&self.set)).await?;
         }
 
-        self.last_report = Instant::now();
         self.progress.cursor_json =
             serde_json::to_string(&self.cursor).map_err(|error| WorkError::Retry(error.to_string()))?;
         self.submit_scrub_cycle().await?;
-        self.submit().await
+        self.submit().await?;
+
+        // On slow disks a report takes longer than the interval, which therefore begins only now.
+        self.last_report = Instant::now();
+        Ok(())
     }
 
     async fn submit_scrub_cycle(&self) -> Result<(), WorkError> {

@@ -168,9 +168,9 @@ async fn forward(
         sent_bytes += chunk.len() as u64;
         out.write(chunk).await.map_err(reader_closed)?;
         if last_report.elapsed() >= REPORT_INTERVAL {
-            last_report = Instant::now();
             // A failure does no harm, since the next report says the same and more.
             _ = update_progress(set, id, |progress| progress.done_bytes = sent_bytes).await;
+            last_report = Instant::now();
         }
     }
     Ok(())
