@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use headwater_agent::AgentSettings;
 use headwater_cluster::integrity::CheckState;
 use headwater_cluster::{RestoreState, State, followers};
 use headwater_host::Host;
@@ -121,7 +122,7 @@ pub async fn run(world: &Rc<World>) -> Result<(), Violation> {
 }
 
 impl<'a> Phase<'a> {
-    /// Restarts the daemons with further settings, and starts standby agents.
+    /// Restarts all processes with other settings, and starts standby agents.
     fn equip(world: &'a Rc<World>, layout: Layout, rng: &mut StdRng) -> Result<Phase<'a>, Violation> {
         trace::line("the phase of lasting faults begins");
         let parts = &world.parts;
@@ -146,9 +147,17 @@ impl<'a> Phase<'a> {
             daemon.borrow_mut().kill(rng.next_u64());
             daemon.borrow_mut().boot(parts);
         }
+
+        // The other phases cut an agent's requests short, which would leave no time for a command on slow disks.
+        let restart = |agent: &mut AgentMachine| {
+            agent.kill();
+            agent.patience = AgentSettings::new(Vec::new(), "", "").request_timeout;
+            agent.boot(parts);
+        };
+        world.agents.iter().for_each(|agent| restart(&mut agent.borrow_mut()));
         for at in world.agents.len()..layout.agents.len() {
             let mut agent = AgentMachine::new(at, Clock::new(0, 0), &parts.draw);
-            agent.boot(parts);
+            restart(&mut agent);
             world.standby_agents.borrow_mut().push(agent);
         }
 
