@@ -55,6 +55,8 @@ pub struct Service {
     urls: Arc<[String]>,
     /// The index of the URL in use, modulo their number.
     url_index: Arc<AtomicUsize>,
+    /// The same for orders. They keep the agent's leases, so they do not leave a node that answers them for one that may be silent.
+    orders_index: Arc<AtomicUsize>,
     key: Watched<Arc<str>>,
     host: Host,
     /// The permits of each [`Queue`].
@@ -192,6 +194,7 @@ impl Service {
             transport,
             urls,
             url_index: Arc::default(),
+            orders_index: Arc::default(),
             key: settings.key.clone(),
             host,
             permits: Arc::new(std::array::from_fn(|_| Semaphore::new(limits::SERVICE_CALLS_AT_ONCE))),
@@ -239,7 +242,7 @@ impl Service {
             (!reply.is_cut_off).then_some((index, reply))
         };
 
-        let in_use = self.url_index.load(Ordering::Relaxed) % self.urls.len();
+        let in_use = self.orders_index.load(Ordering::Relaxed) % self.urls.len();
         let mut replies = FuturesUnordered::new();
         for other in self.urls.iter().enumerate() {
             if other.0 != in_use {
@@ -248,6 +251,7 @@ impl Service {
         }
         loop {
             if let Some((index, reply)) = replies.next().await? {
+                self.orders_index.store(index, Ordering::Relaxed);
                 self.url_index.store(index, Ordering::Relaxed);
                 return Some(reply);
             }
@@ -288,6 +292,13 @@ impl Service {
             .await
     }
 
+    /// Sends the other calls to the next node, if they use this one. An idle agent has no other way to learn that it is gone.
+    fn leave(&self, node: usize) {
+        let nodes = self.urls.len();
+        let next = |in_use: usize| (in_use % nodes == node % nodes).then(|| in_use.wrapping_add(1));
+        let _ = self.url_index.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    }
+
     async fn call<R: DeserializeOwned>(
         &self,
         queue: Queue,
@@ -306,11 +317,16 @@ impl Service {
         content: &'static str,
         mut body: impl FnMut() -> Result<Body, RequestError>,
     ) -> Result<R, RequestError> {
+        let in_use = match queue {
+            Queue::Orders => &self.orders_index,
+            _ => &self.url_index,
+        };
+
         let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
         loop {
             // The time in the queue does not count against the node. The semaphore is never closed.
             let permit = self.permits[queue as usize].acquire().await;
-            let url_index = self.url_index.load(Ordering::Relaxed);
+            let url_index = in_use.load(Ordering::Relaxed);
             let url = &self.urls[url_index % self.urls.len()];
             let body = body()?;
             let answer_timeout = answer_timeout(body.size(), backoff.failures());
@@ -334,12 +350,15 @@ impl Service {
             };
 
             // Calls run at the same time. Only the first one that fails moves on to the next node, or they would skip nodes.
-            let _ = self.url_index.compare_exchange(
+            let _ = in_use.compare_exchange(
                 url_index,
                 url_index.wrapping_add(1),
                 Ordering::Relaxed,
                 Ordering::Relaxed,
             );
+            if matches!(queue, Queue::Orders) {
+                self.leave(url_index);
+            }
             drop(permit);
             let wait = backoff.after_failure(self.host.entropy.number()).mul_f64(factor);
             let attempt = backoff.failures();
@@ -356,7 +375,7 @@ fn path(set: &ReplicaSetId, call: &str) -> String {
 #[cfg(test)]
 mod tests {
     use headwater_protocol::agent::PollRequest;
-    use tokio::io::{AsyncBufReadExt, BufReader};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
     use super::*;
 
@@ -410,6 +429,48 @@ mod tests {
         let http = Arc::new(crate::http::Http::new(&settings).unwrap());
         let service = Service::new(Host::real().unwrap(), &settings, http).unwrap();
         (listener, service)
+    }
+
+    /// Serves as a node that gives orders with this digest, and answers every other call with this status.
+    async fn serve(listener: &tokio::net::TcpListener, digest: u64, status: u16) {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut stream = BufReader::new(stream);
+            let mut request = Vec::new();
+            stream.read_until(b'}', &mut request).await.unwrap();
+
+            let is_for_orders = String::from_utf8_lossy(&request).contains(ORDERS);
+            let status = if is_for_orders { 200 } else { status };
+            let body = format!(r#"{{"deployments": [], "digest": {digest}}}"#);
+            let head = format!(
+                "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}",
+                body.len()
+            );
+            stream
+                .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+                .await
+                .unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn orders_stay_with_their_node_when_another_call_moves_on() {
+        let (first, mut service) = listener_and_client().await;
+        let (second, of_second) = listener_and_client().await;
+        service.urls = [&service.urls[..], &of_second.urls].concat().into();
+
+        let calls = async {
+            let set = "shop/rs0".parse().unwrap();
+            let rejected = service.oplog(&set, Bytes::from("{}")).await.unwrap_err();
+            assert_eq!(rejected.kind, RequestErrorKind::Conflict);
+
+            let request = serde_json::from_str(r#"{"agent": "a", "host": "h", "version": "1"}"#).unwrap();
+            service.orders(&request).await.unwrap()
+        };
+        tokio::select! {
+            biased;
+            orders = calls => assert_eq!(orders.digest, Some(1)),
+            _ = futures::future::join(serve(&first, 1, 503), serve(&second, 2, 409)) => panic!("the nodes have ended"),
+        }
     }
 
     #[tokio::test]
