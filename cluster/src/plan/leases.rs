@@ -22,6 +22,8 @@ pub type SourceAbilities = BTreeMap<Option<String>, Ability>;
 pub struct AgentContact {
     /// Milliseconds since its last report.
     pub silent_ms: u64,
+    /// Whether it has made only one request since it counted as lost. That always holds for an agent that gets no answers.
+    pub has_just_returned: bool,
     /// The deployments that its key may access; empty for all.
     pub scope: BTreeSet<DeploymentName>,
     /// What it reports of the deployments with which any agent has trouble.
@@ -72,7 +74,10 @@ pub fn plan(state: &State, agents: &BTreeMap<String, AgentContact>, leading_ms: 
         }
 
         let needs = needs(state, name);
-        let candidates = agents.iter().filter(|(_, contact)| contact.can_stream(name));
+        let may_take_over = |contact: &AgentContact| lease.is_none() || !contact.has_just_returned;
+        let candidates = agents
+            .iter()
+            .filter(|(_, contact)| contact.can_stream(name) && may_take_over(contact));
         let candidates = candidates.map(|(agent, contact)| (agent.as_str(), contact.abilities_for(name)));
         let held_by = |agent: &str| load.get(agent).copied();
         let next = match of_holder {

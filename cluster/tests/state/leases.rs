@@ -28,6 +28,14 @@ fn held_by(agent: &str) -> State {
 }
 
 #[test]
+fn an_agent_that_was_lost_takes_no_lease_over_before_its_second_report() {
+    let mut agents = heard(&[("a", 0), ("b", AGENT_LOST_MS)]);
+    agents.get_mut("a").unwrap().has_just_returned = true;
+    assert_eq!(plan(&held_by("b"), &agents, LONG), []);
+    assert_eq!(plan(&registered(), &agents, LONG), [grant("a", 0)]);
+}
+
+#[test]
 fn a_deployment_has_one_agent_until_that_one_is_lost() {
     assert_eq!(plan(&registered(), &heard(&[]), LONG), []);
     assert_eq!(

@@ -19,6 +19,8 @@ use crate::sharding;
 
 /// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
 const TAKEN_UP_WITHIN_MS: i64 = 3_000;
+/// The request of an idle agent waits a second for orders, and is recorded again meanwhile.
+const ONE_REQUEST_WITHIN: Duration = Duration::from_millis(1_500);
 /// How many agents a node remembers.
 const AGENTS_REMEMBERED: usize = 256;
 
@@ -51,6 +53,8 @@ pub struct KnownAgent {
     pub request: OrdersRequest,
     /// When its last request arrived.
     pub heard: Instant,
+    /// When it last ended a silence in which it counted as lost.
+    returned: Option<Instant>,
     /// Since when it cannot open a stream, by this node's clock in milliseconds.
     faults_since: BTreeMap<StreamKey, i64>,
 }
@@ -75,6 +79,10 @@ impl KnownAgents {
         let faults_since = streams.map(|stream| (stream.clone(), since(&stream)));
         let agent = KnownAgent {
             heard: Instant::now(),
+            returned: match agents.get(&key) {
+                Some(former) if is_running(former) => former.returned,
+                former => former.map(|_| Instant::now()),
+            },
             faults_since: faults_since.collect(),
             request,
         };
@@ -109,6 +117,7 @@ impl KnownAgents {
             let silent_ms = agent.heard.elapsed().as_millis() as u64;
             let contact = contacts.entry(id.clone()).or_insert_with(|| AgentContact {
                 silent_ms,
+                has_just_returned: agent.returned.is_some_and(|at| agent.heard - at < ONE_REQUEST_WITHIN),
                 scope: scope.clone(),
                 abilities: BTreeMap::new(),
             });
