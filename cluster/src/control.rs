@@ -306,15 +306,13 @@ impl Control {
             }
         }
 
-        let _pause = match successor {
-            Some(successor) => match self.members.pause_for(successor).await {
-                Some(pause) => Some(pause),
-                None => {
-                    return tracing::warn!(%successor, "the successor has not caught up, so this daemon keeps the lead");
-                }
-            },
-            None => None,
-        };
+        let mut _pause = None;
+        if let Some(successor) = successor {
+            let Some(pause) = self.members.pause_for(successor).await else {
+                return tracing::warn!(%successor, "the successor has not caught up, so this daemon keeps the lead");
+            };
+            _pause = Some(pause);
+        }
 
         let _afterwards = Enable(&self.members);
         self.members.disable_elections(successor).await;

@@ -231,12 +231,7 @@ impl Service {
         };
         let body = json(&without_wait).ok()?;
         let ask = async |(index, url): (usize, &String)| {
-            let call = Call {
-                url: format!("{url}{ORDERS}"),
-                key: Arc::clone(&self.key.recent()),
-                content: JSON,
-                body: body.clone(),
-            };
+            let call = self.call_to(url, ORDERS, JSON, body.clone());
             let (status, answer) = self.transport.post(call).await.ok()?;
             let reply: OrdersReply = outcome(status, &answer).ok()?.ok()?;
             (!reply.is_cut_off).then_some((index, reply))
@@ -309,6 +304,15 @@ impl Service {
         self.call_with(queue, path, content, || Ok(body.clone())).await
     }
 
+    fn call_to(&self, url: &str, path: &str, content: &'static str, body: Body) -> Call {
+        Call {
+            url: format!("{url}{path}"),
+            key: Arc::clone(&self.key.recent()),
+            content,
+            body,
+        }
+    }
+
     /// Makes the body anew for each attempt.
     async fn call_with<R: DeserializeOwned>(
         &self,
@@ -330,12 +334,7 @@ impl Service {
             let url = &self.urls[url_index % self.urls.len()];
             let body = body()?;
             let answer_timeout = answer_timeout(body.size(), backoff.failures());
-            let call = Call {
-                url: format!("{url}{path}"),
-                key: Arc::clone(&self.key.recent()),
-                content,
-                body,
-            };
+            let call = self.call_to(url, path, content, body);
 
             let posted = tokio::time::timeout(answer_timeout, self.transport.post(call)).await;
             let factor = match (&posted, queue) {

@@ -32,6 +32,7 @@ pub use claim::has_writer;
 use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
 use headwater_cluster::Command;
 use headwater_cluster::copies::{self, CopyCommand, NewStore};
+use headwater_model::redact::short_reason;
 use headwater_model::{Feature, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
@@ -77,12 +78,6 @@ async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(),
 /// Since when something fails, and the latest reason. The time of a `known` failure is kept. `None` without a `reason`.
 fn failure_record(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
     Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short_reason(reason?)))
-}
-
-/// A reason as the control state keeps it: without secrets, and of limited length.
-fn short_reason(reason: &str) -> String {
-    let reason = headwater_model::redact::text(reason);
-    reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)].to_owned()
 }
 
 /// The actor that writes one copy, on the leader.

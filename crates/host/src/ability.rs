@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_model::ability::{Ability, Inability};
-use headwater_model::{limits, redact};
+use headwater_model::redact;
 use tokio::time::Instant;
 
 /// The pause between two probes while any process has trouble.
@@ -28,11 +28,10 @@ struct Failures {
 
 impl Failures {
     fn extend(known: Option<Failures>, began: Instant, reason: &str) -> Failures {
-        let reason = redact::text(reason);
         Failures {
             since: known.map_or(began, |known| known.since),
             last: Instant::now(),
-            reason: reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)].to_owned(),
+            reason: redact::short_reason(reason),
         }
     }
 

@@ -8,6 +8,8 @@ mod redactor;
 use parts::{Parts, is_secret};
 pub use redactor::Redactor;
 
+use crate::limits::FINDING_MAX_BYTES;
+
 const HIDDEN: &str = "***";
 
 /// `mongodb://user:password@host/db?options` as `mongodb://***@host/db`. Options are left out: some carry secrets.
@@ -63,6 +65,13 @@ pub fn text(text: &str) -> String {
         rest = after;
     }
     without_keys(&(out + rest))
+}
+
+/// The reason for a failure as other processes keep it: without secrets, and at most [`FINDING_MAX_BYTES`] long.
+pub fn short_reason(reason: &str) -> String {
+    let mut reason = text(reason);
+    reason.truncate(reason.floor_char_boundary(FINDING_MAX_BYTES));
+    reason
 }
 
 /// A quick check of a JSON document or a URL before it is decoded. If it is false, [`has_secret`] is false for every part.
