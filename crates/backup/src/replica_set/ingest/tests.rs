@@ -25,6 +25,10 @@ pub(crate) fn at(n: u32) -> Optime {
 
 /// A replica set that was registered just now, on a node in memory.
 pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
+    registered_with(Tuning::default()).await
+}
+
+pub(crate) async fn registered_with(tuning: Tuning) -> Arc<ReplicaSetContext> {
     let host = Host::real().unwrap();
     let node = NodeId(1);
     let kv = Arc::new(MemoryDisk::new().open());
@@ -32,7 +36,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
     let id: ReplicaSetId = "shop/rs0".parse().unwrap();
     register(&control, &id).await;
     let epoch = control.state().replica_sets[&id].epoch;
-    let ctx = NodeContext::new(host, control, Arc::new(MemoryObjects::new()), Tuning::default());
+    let ctx = NodeContext::new(host, control, Arc::new(MemoryObjects::new()), tuning);
     ReplicaSetContext::open(ctx, id, epoch).await.unwrap()
 }
 

@@ -3,19 +3,27 @@
 use bson::raw::cstr;
 use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
 use headwater_model::{Level, Phase};
+use headwater_node::settings::Tuning;
 use headwater_protocol::agent::SyncEnd;
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
+use headwater_store::oplog_store::MergeSettings;
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::replica_set::head_requests::WrittenImage;
-use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, register, registered, slice};
+use crate::replica_set::ingest::tests::{
+    COLLECTION, at, begin, raise_level, register, registered, registered_with, slice,
+};
 use crate::tasks::initial_sync::SyncActor;
+use crate::tasks::retention::RetentionActor;
 use crate::tasks::window_images;
 
 async fn after_transfer() -> Arc<ReplicaSetContext> {
-    let set = registered().await;
+    transfer(registered().await).await
+}
+
+async fn transfer(set: Arc<ReplicaSetContext>) -> Arc<ReplicaSetContext> {
     raise_level(&set, Level::THIRD).await;
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
     set.sync_slice(slice(&set)).await.unwrap();
@@ -31,7 +39,10 @@ async fn after_transfer() -> Arc<ReplicaSetContext> {
 }
 
 async fn after_initial_sync() -> OplogApplyActor {
-    let set = after_transfer().await;
+    complete_sync(after_transfer().await).await
+}
+
+async fn complete_sync(set: Arc<ReplicaSetContext>) -> OplogApplyActor {
     let mut sync = SyncActor::open(set.clone()).await.unwrap();
     while set.record().unwrap().1.phase != Phase::Complete {
         sync.step().await.unwrap();
@@ -283,4 +294,33 @@ async fn a_head_that_catches_up_keeps_window_images_until_anything_is_damaged() 
     assert_eq!(kept, [at(505), at(1005), at(1505)]);
     window_images::drop_after_damage(&work.set).await.unwrap();
     assert_eq!(work.set.record().unwrap().1.window_images, []);
+}
+
+#[tokio::test]
+async fn a_backlog_of_slices_is_merged_only_until_the_next_round_of_retention_is_due() {
+    let merge = MergeSettings {
+        segment_bytes: 1,
+        min_slices: 1,
+        keep_slices: 0,
+        keys_of: None,
+    };
+    for (maintenance_seconds, leaves_slices) in [(0, true), (3600, false)] {
+        let tuning = Tuning {
+            merge,
+            maintenance_seconds,
+            ..Tuning::default()
+        };
+        let work = complete_sync(transfer(registered_with(tuning).await).await).await;
+        for _ in 0..5 {
+            store_entry(&work, rawdoc! { "op": "n", "ns": "", "o": {} }).await;
+        }
+
+        RetentionActor::new(work.set.clone(), true).step().await.unwrap();
+        let backlog = MergeSettings {
+            segment_bytes: u64::MAX,
+            min_slices: 3,
+            ..merge
+        };
+        assert_eq!(work.oplog.may_merge(backlog), leaves_slices);
+    }
 }
