@@ -3,6 +3,8 @@
 //! openraft sends no heartbeat while it waits for its own flush, or for a follower's answer. The leader then sends
 //! *keep-alives*: appends without any content, which every release takes as a heartbeat. A follower that waits for its own disk
 //! answers them at once ([`super::serve`]), so the leader can tell it from one that is gone.
+//!
+//! A leader that gets no answers falls silent. Its calls may still arrive, and would keep the others from electing a successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use super::elections::is_majority;
 use super::network::Peer;
 use super::node::Metrics;
 use super::settings::Settings;
-use super::wire::{AppendAnswer, AppendCall, Kind};
+use super::wire::{AppendAnswer, AppendCall, Kind, VoteAnswer, VoteCall};
 use super::{Vote, leader_of};
 use crate::records::nodes::NodeId;
 
@@ -44,6 +46,8 @@ pub(crate) struct KeepAlive {
     is_enabled: AtomicBool,
     /// The followers that have answered within [`PARTITIONED_AFTER`], or shortly before.
     answered: Mutex<BTreeMap<u64, Instant>>,
+    /// The vote with which this member leads, while no majority answers it.
+    unanswered: Mutex<Option<Vote>>,
 }
 
 impl KeepAlive {
@@ -55,6 +59,7 @@ impl KeepAlive {
             heartbeat: settings.heartbeat(),
             is_enabled: AtomicBool::new(true),
             answered: Mutex::default(),
+            unanswered: Mutex::default(),
         }
     }
 
@@ -76,7 +81,31 @@ impl KeepAlive {
 
             let calls = join_all(followers.into_iter().map(|follower| self.send(follower, vote)));
             tokio::join!(biased; calls, sleep(self.heartbeat));
+
+            let is_unanswered = self.is_partitioned(&metrics) && !self.reaches_majority(&metrics).await;
+            *self.unanswered.lock() = is_unanswered.then_some(vote);
         }
+    }
+
+    /// Whether this member must send no append with this vote.
+    pub(crate) fn is_silent(&self, vote: Vote) -> bool {
+        *self.unanswered.lock() == Some(vote)
+    }
+
+    /// Probes the voters. Unlike an append, a probe does not postpone their elections.
+    async fn reaches_majority(&self, metrics: &Metrics) -> bool {
+        let membership = metrics.borrow().membership_config.clone();
+        let others = membership.voter_ids().filter(|id| *id != self.node.0);
+        let probes = others.map(async |id| {
+            let peer = Peer::new(self.transport.clone(), id);
+            let answer = peer
+                .call::<VoteAnswer>(Kind::Vote, &VoteCall::probe(), 2 * self.heartbeat)
+                .await;
+            answer.is_ok().then_some(id)
+        });
+
+        let reached = BTreeSet::from_iter(join_all(probes).await.into_iter().flatten().chain([self.node.0]));
+        is_majority(&reached, membership.membership())
     }
 
     /// Accompanies an append that this member has sent with `vote`. Returns once its answer is no longer to be expected: the
@@ -99,7 +128,7 @@ impl KeepAlive {
     }
 
     async fn send(&self, follower: u64, vote: Vote) -> Follower {
-        if !self.is_enabled.load(Ordering::Relaxed) {
+        if !self.is_enabled.load(Ordering::Relaxed) || self.is_silent(vote) {
             return Follower::Unknown;
         }
 

@@ -112,6 +112,10 @@ impl RaftNetwork<TypeConfig> for Link {
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
+        if self.keep_alive.is_silent(call.vote) {
+            return Err(RPCError::Unreachable(Unreachable::new(&CallError::Late(self.peer.id))));
+        }
+
         let append = AppendCall::from(&call);
         let answer: AppendAnswer = tokio::select! {
             biased;

@@ -317,3 +317,21 @@ async fn on_fast_disks_a_silent_leader_is_replaced_within_its_lease_and_one_time
         cluster.end();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_calls_arrive_but_who_gets_no_answers_is_replaced() {
+    for seed in 0..SEEDS {
+        let mut cluster = Cluster::drawn(seed).await;
+        let deaf = NodeId(1);
+        cluster.assert_stable(deaf).await;
+
+        for other in cluster.running().into_iter().filter(|id| *id != deaf) {
+            cluster.network.interrupt(other.0, deaf.0);
+        }
+        let leader = cluster.successor(Some(deaf)).await;
+
+        cluster.network.heal();
+        cluster.assert_stable(leader).await;
+        cluster.end();
+    }
+}
