@@ -2,6 +2,7 @@
 
 mod answers;
 mod space;
+mod wakes;
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -17,6 +18,7 @@ use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use answers::{Answers, End, Kind};
 use space::Space;
+use wakes::Wakes;
 
 /// How long a rejection is shown: twice the pause after a rejected deletion, so that the next attempt can renew it.
 const REJECTION_SHOWN_FOR: Duration = Duration::from_secs(2 * REJECTED_DELETION_REST_SECONDS);
@@ -81,11 +83,12 @@ impl StoreHealth {
         bytes: u64,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        let wakes = Arc::new(Wakes::default());
         let open = OpenRequest {
             answers: &self.answers,
-            number: self.answers.lock().begin(key, kind, bytes),
+            number: self.answers.lock().begin(key, kind, bytes, wakes.clone()),
         };
-        let outcome = request.await;
+        let outcome = wakes.watch(std::pin::pin!(request)).await;
 
         self.record_lasting_problem(&outcome);
         let end = match &outcome {

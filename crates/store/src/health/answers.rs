@@ -1,11 +1,13 @@
 //! Whether a store answers. A request that hangs has not failed, so open requests count as well as errors.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_model::limits::{STORE_SILENT_S, STORE_SLOWEST_BYTES_PER_SECOND};
 use tokio::time::Instant;
 
+use super::wakes::Wakes;
 use crate::layout::StoreSelector;
 
 /// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
@@ -36,6 +38,7 @@ struct OpenRequest {
     lane: Lane,
     begun: Instant,
     bytes: u64,
+    wakes: Arc<Wakes>,
 }
 
 /// Requests of one lane that failed one after the other.
@@ -67,7 +70,7 @@ pub struct Answers {
 
 impl Answers {
     /// Records the start of a request that moves so many bytes; returns its number.
-    pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64) -> u64 {
+    pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64, wakes: Arc<Wakes>) -> u64 {
         let lane = Lane {
             store: StoreSelector::of(key),
             kind,
@@ -80,7 +83,15 @@ impl Answers {
 
         let begun = Instant::now();
         self.last_number += 1;
-        self.open.insert(self.last_number, OpenRequest { lane, begun, bytes });
+        self.open.insert(
+            self.last_number,
+            OpenRequest {
+                lane,
+                begun,
+                bytes,
+                wakes,
+            },
+        );
         self.last_number
     }
 
@@ -145,12 +156,13 @@ impl Answers {
 
     /// When a request should have ended even on the slowest supported link, which it shares with the others of its lane.
     fn due(&self, open: &OpenRequest) -> Instant {
+        let begun = open.begun + open.wakes.neglected_for();
         if open.lane.kind == Kind::List {
-            return open.begun + LISTING_TAKES;
+            return begun + LISTING_TAKES;
         }
         let sharing = self.open.values().filter(|other| other.lane == open.lane);
         let bytes: u64 = sharing.map(|other| other.bytes.min(open.bytes)).sum();
-        open.begun + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND)
+        begun + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND)
     }
 
     fn is_still_failing(&self, lane: Lane, failures: &Failures) -> bool {
@@ -170,14 +182,14 @@ mod tests {
     }
 
     fn request(answers: &mut Answers, kind: Kind, end: End) {
-        let number = answers.begin(SLICE, kind, 0);
+        let number = answers.begin(SLICE, kind, 0, Arc::default());
         answers.end(number, end);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_write_that_hangs_is_silence_whatever_else_succeeds() {
         let mut answers = Answers::default();
-        let hanging = answers.begin(SLICE, Kind::Write, 100);
+        let hanging = answers.begin(SLICE, Kind::Write, 100, Arc::default());
         assert_eq!(after(29, &answers).await, None);
         request(&mut answers, Kind::Write, End::Answered);
         assert_eq!(after(1, &answers).await, Some((30, None)));
@@ -188,8 +200,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_large_write_and_a_long_listing_have_time() {
         let mut answers = Answers::default();
-        answers.begin(SLICE, Kind::Write, 16 << 20);
-        answers.begin(SLICE, Kind::List, 0);
+        answers.begin(SLICE, Kind::Write, 16 << 20, Arc::default());
+        answers.begin(SLICE, Kind::List, 0, Arc::default());
         for _ in 0..15 {
             assert_eq!(after(10, &answers).await, None);
             request(&mut answers, Kind::List, End::Answered);
@@ -201,11 +213,11 @@ mod tests {
     async fn packs_share_the_line_and_leave_a_slice_its_limit() {
         let mut answers = Answers::default();
         for _ in 0..3 {
-            answers.begin(SLICE, Kind::Write, 16 << 20);
+            answers.begin(SLICE, Kind::Write, 16 << 20, Arc::default());
         }
-        answers.begin(SLICE, Kind::List, 0);
+        answers.begin(SLICE, Kind::List, 0, Arc::default());
         assert_eq!(after(290, &answers).await, None);
-        answers.begin(SLICE, Kind::Write, 100);
+        answers.begin(SLICE, Kind::Write, 100, Arc::default());
         assert_eq!(after(30, &answers).await, Some((30, None)));
     }
 
