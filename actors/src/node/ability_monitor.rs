@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use headwater_cluster::{State, needs};
 use headwater_follow::daemon::target_probe::TargetProbe;
-use headwater_host::ability::{AbilityWatch, PROBE_EVERY};
+use headwater_host::ability::PROBE_EVERY;
 use headwater_model::MasterKeyId;
 use headwater_model::ability::Need;
 use headwater_node::context::NodeContext;
@@ -73,6 +73,8 @@ pub(crate) struct AbilityMonitor {
     /// The probes under way. Each gives its need and when it began.
     running: FuturesUnordered<LocalBoxFuture<'static, (Need, Instant, Finding)>>,
     awaited: BTreeSet<Need>,
+    /// What it has last logged as lacking.
+    lacking: BTreeSet<Need>,
     next_routine: Instant,
 }
 
@@ -91,6 +93,7 @@ impl Supervised for AbilityMonitor {
             stores,
             running: FuturesUnordered::new(),
             awaited: BTreeSet::new(),
+            lacking: BTreeSet::new(),
             next_routine: Instant::now(),
         })
     }
@@ -172,18 +175,26 @@ impl AbilityMonitor {
         let mut watches = self.peers.own_abilities.lock();
         let Some(watch) = watches.get_mut(need) else { return };
 
-        let is_unable = |watch: &AbilityWatch| watch.ability().inability().is_some();
-        let was_unable = is_unable(watch);
         match &finding {
             Finding::Proved => watch.probe_passed(),
             Finding::Inconclusive => {}
             Finding::Failed(reason) => watch.probe_failed(began, reason),
         }
+    }
 
-        match (was_unable, watch.ability().inability()) {
-            (false, Some(inability)) => tracing::warn!("this daemon lacks {need}: {}", inability.reason),
-            (true, None) => tracing::info!("this daemon no longer lacks {need}"),
-            _ => {}
+    /// Logs what this daemon has begun or ceased to lack, whether a probe or the work has shown it.
+    fn log_changes(&mut self) {
+        let watches = self.peers.own_abilities.lock();
+        self.lacking.retain(|need| watches.contains_key(need));
+
+        for (need, watch) in watches.iter() {
+            match watch.ability().inability() {
+                Some(inability) if self.lacking.insert(need.clone()) => {
+                    tracing::warn!("this daemon lacks {need}: {}", inability.reason);
+                }
+                None if self.lacking.remove(need) => tracing::info!("this daemon no longer lacks {need}"),
+                _ => {}
+            }
         }
     }
 }
@@ -198,6 +209,7 @@ impl Work for AbilityMonitor {
             self.start_probes(probes, state.nodes.len());
         }
         drop(state);
+        self.log_changes();
 
         let mut next_round = std::pin::pin!(tokio::time::sleep(PROBE_EVERY));
         loop {
