@@ -91,6 +91,11 @@ pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, CodecError> {
     }
 }
 
+/// The size of `value` in the newest format, which it gets as a part of something that needs that format.
+pub(crate) fn newest_size<T: Stored>(value: &T) -> usize {
+    format_2::write(value).map_or(usize::MAX, |bytes| bytes.len())
+}
+
 /// Decodes all of `bytes`, which may be anything, also something hostile.
 pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, CodecError> {
     let what = T::WHAT;

@@ -14,10 +14,8 @@ use crate::records::response::Response;
 pub(crate) enum ProposerMessage {
     Submit {
         command: Command,
+        /// The most bytes that the command takes in a log entry, whose format also depends on the other commands.
         bytes: usize,
-        /// The format of the encoded command. A log entry has one format for all its commands, so only commands of the same
-        /// format share one: in a later format, a command would be larger than its `bytes`.
-        format: u8,
         answer: ReplySender,
     },
     Shutdown {

@@ -266,12 +266,7 @@ impl Proposer {
                 },
             };
             match mail {
-                Some(ProposerMessage::Submit {
-                    command,
-                    bytes,
-                    format,
-                    answer,
-                }) => self.submit(command, bytes, format, answer).await,
+                Some(ProposerMessage::Submit { command, bytes, answer }) => self.submit(command, bytes, answer).await,
                 Some(ProposerMessage::Shutdown { done }) => break Some(done),
                 None => break None,
             }
@@ -289,8 +284,9 @@ impl Proposer {
         }
     }
 
-    /// Writes one entry with this command and all waiting ones that fit. All commands of an entry have the same `format`.
-    async fn submit(&mut self, command: Command, bytes: usize, format: u8, answer: ReplySender) {
+    /// Writes one entry with this command and all waiting ones that fit. A raise of the level begins an entry, since it is
+    /// judged by the state after all earlier commands.
+    async fn submit(&mut self, command: Command, bytes: usize, answer: ReplySender) {
         if let Some(rejection_or_error) = self.reject_stale_raise(&command).await.transpose() {
             let _ = answer.send(rejection_or_error);
             return;
@@ -301,12 +297,10 @@ impl Proposer {
         let mut total = bytes;
         while let Ok(mail) = self.mailbox.try_recv() {
             match mail {
-                ProposerMessage::Submit {
-                    command,
-                    bytes,
-                    format: next_format,
-                    answer,
-                } if next_format == format && total + bytes <= limits::ENTRY_MAX_BYTES => {
+                ProposerMessage::Submit { command, bytes, answer }
+                    if !matches!(command, Command::RaiseLevel { .. })
+                        && total.saturating_add(bytes) <= limits::ENTRY_MAX_BYTES =>
+                {
                     total += bytes;
                     commands.push(command);
                     replies.push(answer);

@@ -118,9 +118,7 @@ pub(crate) async fn submit(
     command: Command,
 ) -> Result<Written, ControlError> {
     let max = limits::COMMAND_MAX_BYTES;
-    let encoded = codec::encode(&command);
-    let format = encoded.as_ref().map_or(1, |encoded| codec::format_of(encoded));
-    let bytes = encoded.map_or(usize::MAX, |encoded| encoded.len());
+    let bytes = codec::encode(&command).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > max {
         return Err(ControlError::TooLarge { bytes, max });
     }
@@ -128,9 +126,8 @@ pub(crate) async fn submit(
     let mailbox = mailbox.ok_or(ControlError::Stopped)?;
     let (answer, answered) = oneshot::channel();
     let mail = ProposerMessage::Submit {
+        bytes: bytes.max(codec::newest_size(&command)),
         command,
-        bytes,
-        format,
         answer,
     };
     mailbox.send(mail).await.map_err(|_| ControlError::Stopped)?;

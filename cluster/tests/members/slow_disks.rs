@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use headwater_cluster::{Control, NodeId, Settings};
+use futures::future::join_all;
+use headwater_cluster::{Command, Control, NodeId, Settings, codec};
 use headwater_host::memory::{MemoryDisk, MemoryNetwork};
+use headwater_model::Level;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -334,4 +336,35 @@ async fn a_leader_whose_calls_arrive_but_who_gets_no_answers_is_replaced() {
         cluster.assert_stable(leader).await;
         cluster.end();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_commands_of_both_formats_share_a_flush() {
+    let cluster = Cluster::with(0, &[4000; 3]).await;
+    let follower = cluster.control(NodeId(2));
+    let begin = Command::BeginCluster {
+        cluster: "c".to_owned(),
+        nodes: [(NodeId(1), "h1:1".to_owned())].into(),
+    };
+    let raise = Command::RaiseLevel {
+        level: Level::OWN,
+        nodes: [NodeId(1)].into(),
+    };
+    for command in [begin, raise] {
+        assert!(!follower.submit_to_leader(command).await.unwrap().is_refused());
+    }
+
+    let newer = || Command::DropWindowImages {
+        set: "shop/rs0".parse().unwrap(),
+        epoch: Default::default(),
+        only: None,
+    };
+    let formats = [add_key(0), newer()].map(|command| codec::format_of(&codec::encode(&command).unwrap()));
+    assert_eq!(formats, [1, 2]);
+
+    let commands = (0..10).flat_map(|key| [add_key(key), newer()]);
+    for answer in join_all(commands.map(|command| follower.submit_to_leader(command))).await {
+        assert!(answer.is_ok(), "{answer:?}");
+    }
+    cluster.end();
 }
