@@ -152,13 +152,14 @@ impl OplogApplyActor {
     }
 
     async fn publish_recovery_image(&mut self) -> Result<(), WorkError> {
+        let began = Instant::now();
         let (_, record) = self.set.record()?;
         self.head.publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
         self.recovery_image_ms = self.set.ctx.now_ms();
         self.is_retry = false;
         self.backlog = ReplayBacklog::default();
-        self.window.keep_if_due(&self.set).await
+        self.window.keep_if_due(&self.set, began).await
     }
 
     async fn apply_watched(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {

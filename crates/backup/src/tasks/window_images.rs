@@ -4,12 +4,14 @@
 //! are dropped when a block is damaged or the store is full. The groom keeps them within their budget of bytes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use headwater_cluster::{Command, ImageRef, State};
 use headwater_model::{Feature, Incarnation, Optime, ReplicaSetId};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::oplog_store::{OplogSlice, OplogStore};
+use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 
@@ -20,10 +22,15 @@ const BYTES_PER_ENTRY: u64 = 1024;
 const STORED_BYTES_PER_ENTRY: u64 = 20;
 /// At most one of so many recovery images is kept, since each holds blocks that compactions have replaced.
 const RECOVERY_IMAGES_APART: u64 = 5;
+/// The head applies nothing while it publishes an image. The next one comes after at least so many times as much oplog, or a head
+/// whose commands wait for slow disks would never catch up.
+const COSTS_APART: u64 = 4;
 
 /// Counts the oplog since the last window image.
 pub(super) struct WindowImages {
     entries: u64,
+    /// How long the last one has held up the head.
+    cost: Duration,
 }
 
 /// The position of the newest snapshot or window image of an incarnation.
@@ -47,6 +54,7 @@ impl WindowImages {
         let (_, bytes) = since.map_or((0, 0), |since| oplog.slices_between(since, applied));
         WindowImages {
             entries: bytes / STORED_BYTES_PER_ENTRY,
+            cost: Duration::ZERO,
         }
     }
 
@@ -70,11 +78,12 @@ impl WindowImages {
         let state = set.ctx.control.state();
         let last = newest(&state, &set.id, incarnation).unwrap_or(Optime::ZERO);
         let seconds = u64::from(at.ts.seconds().saturating_sub(last.ts.seconds()));
-        state.has(Feature::WindowImages) && seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds
+        let apart_s = (RECOVERY_IMAGES_APART * tuning.recovery_image_seconds).max(COSTS_APART * self.cost.as_secs());
+        state.has(Feature::WindowImages) && seconds >= apart_s
     }
 
-    /// Keeps the recovery image, if that is due.
-    pub async fn keep_if_due(&mut self, set: &ReplicaSetContext) -> Result<(), WorkError> {
+    /// Keeps the recovery image, if that is due. The head has waited for that image since `began`.
+    pub async fn keep_if_due(&mut self, set: &ReplicaSetContext, began: Instant) -> Result<(), WorkError> {
         let (_, record) = set.record()?;
         let is_due = |image: &ImageRef| self.is_due(set, image.incarnation, image.at);
         if let Some(image) = record.recovery_image.filter(is_due) {
@@ -86,6 +95,7 @@ impl WindowImages {
             submit(&set.ctx.control, command).await?;
             tracing::trace!(target: "mark", "window: an image was kept");
             self.entries = 0;
+            self.cost = began.elapsed();
         }
         Ok(())
     }

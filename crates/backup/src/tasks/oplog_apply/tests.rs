@@ -324,3 +324,25 @@ async fn a_backlog_of_slices_is_merged_only_until_the_next_round_of_retention_is
         assert_eq!(work.oplog.may_merge(backlog), leaves_slices);
     }
 }
+
+#[tokio::test]
+async fn a_window_image_that_took_long_postpones_the_next() {
+    let tuning = Tuning {
+        recovery_image_seconds: 0,
+        window_image_entries: 1,
+        ..Tuning::default()
+    };
+    let mut work = complete_sync(transfer(registered_with(tuning).await).await).await;
+    let set = work.set.clone();
+    raise_level(&set, Level::OWN).await;
+
+    let mut window = WindowImages::new(&set, &work.oplog, work.head.incarnation, at(5));
+    window.add(1);
+    let began = Instant::now() - Duration::from_secs(10);
+    window.keep_if_due(&set, began).await.unwrap();
+    work.window = window;
+
+    work.window.add(1);
+    let is_due = |seconds: u32| work.window.is_due(&set, work.head.incarnation, at(5 + seconds));
+    assert_eq!([30, 50].map(is_due), [false, true]);
+}
