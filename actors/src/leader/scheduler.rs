@@ -27,6 +27,9 @@ const LEADS_AT_LEAST: Duration = Duration::from_secs(5);
 /// A daemon that is elected again after it has handed over stays for so long. Its successor may be unable to win, and each election
 /// holds up commands for some seconds.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
+/// Another daemon must be better connected for so long. After a restart or a crash, the daemons disagree for some seconds on whom
+/// they reach.
+const BETTER_CONNECTED_FOR: Duration = Duration::from_secs(20);
 
 /// An agent has asked for orders. The reply comes once the leases that are due are granted.
 #[derive(Message)]
@@ -57,6 +60,8 @@ impl Runner<Scheduler> {
 
 pub(crate) struct Scheduler {
     node: Arc<Node>,
+    /// The daemon that reaches more than this leader, and since when.
+    better_connected: Option<(NodeId, Instant)>,
 }
 
 impl Supervised for Scheduler {
@@ -67,7 +72,10 @@ impl Supervised for Scheduler {
     type Shared = Option<Vec<oneshot::Sender<()>>>;
 
     async fn build(node: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
-        Ok(Scheduler { node })
+        Ok(Scheduler {
+            node,
+            better_connected: None,
+        })
     }
 }
 
@@ -135,17 +143,26 @@ impl Scheduler {
     }
 
     /// The daemon that should lead instead, if it is time for that.
-    fn due_successor(&self, time_as_leader: Duration) -> Option<NodeId> {
+    fn due_successor(&mut self, time_as_leader: Duration) -> Option<NodeId> {
         let Node {
             ctx, peers, leadership, ..
         } = &*self.node;
+        let state = ctx.control.state();
+        let candidates = peers.candidates();
+
+        let better = succession::better_connected(&state, ctx.node, &candidates);
+        let unchanged = self.better_connected.filter(|(id, _)| Some(*id) == better);
+        self.better_connected = unchanged.or(better.map(|id| (id, Instant::now())));
+        let lasting = unchanged.filter(|(_, since)| since.elapsed() >= BETTER_CONNECTED_FOR);
+
         let mut handed_over = leadership.handed_over.lock();
         if time_as_leader < LEADS_AT_LEAST || handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_EVERY) {
             return None;
         }
 
         let own = peers.abilities_of_this_node();
-        let successor = succession::successor(&ctx.control.state(), ctx.node, &own, &peers.candidates())?;
+        let abler = succession::successor(&state, ctx.node, &own, &candidates);
+        let successor = abler.or(lasting.map(|(id, _)| id))?;
         *handed_over = Some(Instant::now());
         Some(successor)
     }

@@ -84,7 +84,7 @@ impl Peers {
 
         let voters = self.member.ctx.control.voters();
         let candidates = self.candidates();
-        let is_able = |candidate: &Candidate| candidate.reaches_majority && needs::has_everything(&candidate.abilities);
+        let is_able = |candidate: &Candidate| candidate.reaches_majority && needs::seems_able(&candidate.abilities);
         let able_peers = candidates.iter().filter(|(_, candidate)| is_able(candidate));
         let alerts_checked = self.own_alert_check.lock().map(|at| at.elapsed());
         Pong {

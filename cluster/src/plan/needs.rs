@@ -62,6 +62,12 @@ pub fn lacks_something(abilities: &Abilities) -> bool {
     deciding(abilities).any(|ability| ability.inability().is_some())
 }
 
+/// Whether nothing speaks against giving a daemon any work. While all is well, no daemon has proofs.
+pub fn seems_able(abilities: &Abilities) -> bool {
+    let is_fine = |ability: &Ability| matches!(ability, Ability::Able | Ability::Unproven);
+    abilities.contains_key(&Need::Store) && deciding(abilities).all(is_fine)
+}
+
 /// Whether a daemon has proved that it could do all work.
 pub fn has_everything(abilities: &Abilities) -> bool {
     abilities.contains_key(&Need::Store) && deciding(abilities).all(|ability| *ability == Ability::Able)

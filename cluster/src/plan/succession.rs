@@ -15,7 +15,7 @@ pub struct Candidate {
     pub abilities: Abilities,
     /// Whether it exchanges pings with a majority, without which it would not be elected.
     pub reaches_majority: bool,
-    /// The voters that it reaches, and that could lead and do all work.
+    /// The voters that it reaches, and that could lead and [seem able](needs::seems_able).
     pub able_peers: BTreeSet<NodeId>,
 }
 
@@ -26,19 +26,13 @@ pub fn successor(
     own: &Abilities,
     candidates: &BTreeMap<NodeId, Candidate>,
 ) -> Option<NodeId> {
-    let is_in_service = |id: &NodeId| state.nodes.get(id).is_some_and(|node| !node.draining);
-    let electable = || {
-        let all = candidates.iter();
-        all.filter(|(id, candidate)| candidate.reaches_majority && is_in_service(id))
-    };
-
     let reached = || candidates.values().map(|candidate| &candidate.abilities).chain([own]);
     if !reached().any(needs::lacks_something) {
         return None;
     }
 
     let of_leader = needs::of_leader(state);
-    let abler = electable().filter_map(|(id, candidate)| {
+    let abler = electable(state, candidates).filter_map(|(id, candidate)| {
         let shortage = of_leader.after_move(own, &candidate.abilities)?;
         Some((shortage, !needs::has_everything(&candidate.abilities), *id))
     });
@@ -51,7 +45,44 @@ pub fn successor(
 
     // The only able daemon may be cut off from this leader. It then gets neither work nor the log, so it cannot be elected
     // either. A daemon that reaches it has to lead first.
-    let is_cut_off = |id: &NodeId| *id != leader && !candidates.contains_key(id) && is_in_service(id);
-    let between = electable().find(|(_, candidate)| candidate.able_peers.iter().any(is_cut_off));
-    between.map(|(id, _)| *id)
+    between(state, leader, candidates).next().map(|(id, _)| *id)
+}
+
+/// An able daemon that reaches all able daemons that `leader` reaches, and a further one.
+///
+/// A daemon that is cut off from the leader can record nothing. It may be the only one that reaches the target of a restore, which
+/// no probe shows before that restore is ordered. With each such successor the leader reaches more, so the lead never goes back.
+pub fn better_connected(state: &State, leader: NodeId, candidates: &BTreeMap<NodeId, Candidate>) -> Option<NodeId> {
+    let able = electable(state, candidates).filter(|(_, candidate)| needs::seems_able(&candidate.abilities));
+    let able: BTreeSet<NodeId> = able.map(|(id, _)| *id).collect();
+
+    let reaches_all = |id: &NodeId, candidate: &Candidate| {
+        let mut others = able.iter().filter(|other| *other != id);
+        others.all(|other| candidate.able_peers.contains(other))
+    };
+    let mut between = between(state, leader, candidates);
+    let better = between.find(|(id, candidate)| able.contains(id) && reaches_all(id, candidate));
+    better.map(|(id, _)| *id)
+}
+
+fn is_in_service(state: &State, id: &NodeId) -> bool {
+    state.nodes.get(id).is_some_and(|node| !node.draining)
+}
+
+fn electable<'a>(
+    state: &'a State,
+    candidates: &'a BTreeMap<NodeId, Candidate>,
+) -> impl Iterator<Item = (&'a NodeId, &'a Candidate)> {
+    let all = candidates.iter();
+    all.filter(|(id, candidate)| candidate.reaches_majority && is_in_service(state, id))
+}
+
+/// The electable daemons that reach an able one which is cut off from `leader`.
+fn between<'a>(
+    state: &'a State,
+    leader: NodeId,
+    candidates: &'a BTreeMap<NodeId, Candidate>,
+) -> impl Iterator<Item = (&'a NodeId, &'a Candidate)> {
+    let is_cut_off = move |id: &NodeId| *id != leader && !candidates.contains_key(id) && is_in_service(state, id);
+    electable(state, candidates).filter(move |(_, candidate)| candidate.able_peers.iter().any(is_cut_off))
 }

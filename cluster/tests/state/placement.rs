@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_cluster::needs::Abilities;
 use headwater_cluster::placement::{NodeHealth, NodeReports, NodeTimeouts, choose, plan};
-use headwater_cluster::succession::{Candidate, successor};
+use headwater_cluster::succession::{Candidate, better_connected, successor};
 use headwater_cluster::{Command, NodeId, State};
 use headwater_model::ability::{Ability, Need};
 use headwater_model::{Epoch, Phase};
@@ -249,4 +249,20 @@ fn a_leader_that_is_cut_off_from_the_only_able_node_hands_over_to_one_between() 
 
     reached.get_mut(&NodeId(2)).unwrap().able_peers.insert(NodeId(3));
     assert_eq!(successor(&state, NodeId(1), own, &reached), Some(NodeId(2)));
+}
+
+#[test]
+fn only_an_able_node_that_reaches_more_than_the_leader_is_better_connected() {
+    let state = owning([0, 0, 0]);
+    let better = |of_second: Ability, reached_by_leader: &[u64]| {
+        let mut reached = candidates(&reporting(&Need::Store, [Ability::Able, of_second, Ability::Able]));
+        reached.retain(|id, _| reached_by_leader.contains(&id.0));
+        reached.get_mut(&NodeId(2)).unwrap().able_peers = [1, 3].map(NodeId).into();
+        better_connected(&state, NodeId(1), &reached)
+    };
+
+    assert_eq!(better(Ability::Able, &[2]), Some(NodeId(2)));
+    assert_eq!(better(Ability::Unproven, &[2]), Some(NodeId(2)));
+    assert_eq!(better(Ability::Able, &[2, 3]), None);
+    assert_eq!(better(unable(), &[2]), None);
 }
