@@ -45,6 +45,11 @@ impl SourceVersion {
         self.major >= 5
     }
 
+    /// Whether the server rounds the size of a capped collection up to a multiple of 256 bytes. A `collMod` logs the size as given.
+    pub(crate) fn rounds_capped_size(self) -> bool {
+        (self.major, self.minor) < (6, 2)
+    }
+
     /// Whether updates in a user's `applyOps` are upserts by default. Servers from 8.1 on reject that (SERVER-88158)
     /// and log no update of a document that does not exist. So a head that has all documents may learn of 8.1 late, by
     /// the feature compatibility version; an initial sync knows the release from its beginning.

@@ -63,6 +63,10 @@ pub fn apply_coll_mod(
         match change.name {
             b"index" => modify_index(&mut indexes, change.document().unwrap_or(&EMPTY_DOCUMENT))?,
             b"recordPreImages" => {}
+            b"cappedSize" if version.rounds_capped_size() => {
+                let size = change.number().unwrap_or(0).saturating_add(255) & !255;
+                after.set("size", kind::INT64, size.to_le_bytes().to_vec());
+            }
             _ => modify_option(&mut after, change, &mut unknown)?,
         }
     }
