@@ -20,7 +20,7 @@ pub const FORMS: &str = "latest, a time such as 15:25, 'yesterday 15:00' or '202
 
 /// Parses an instant. Times ago and times without a date are relative to `now`; times without a zone are in its zone.
 pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
-    let text = text.trim().trim_matches(['"', '\'', '`']).trim();
+    let text = unquoted(text);
     if text.eq_ignore_ascii_case("latest") || text.eq_ignore_ascii_case("now") {
         return Ok(At::Latest);
     }
@@ -58,6 +58,34 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
         Some(ts) => Ok(At::Position(ts.into())),
         None => Err(format!("{text:?} is not a point in time; write {FORMS}")),
     }
+}
+
+/// A point in time as it was typed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Typed {
+    /// What it means by this machine's clock.
+    pub at: At,
+    /// Whether it is a span back from now, which the source's clock must count instead.
+    pub is_ago: bool,
+}
+
+impl Typed {
+    /// See [`parse`].
+    pub fn parse(text: &str, now: &Zoned) -> Result<Typed, String> {
+        let at = parse(text, now)?;
+        let is_ago = parse_time_ago(unquoted(text), now) == Some(Ok(at.clone()));
+        Ok(Typed { at, is_ago })
+    }
+}
+
+impl From<At> for Typed {
+    fn from(at: At) -> Typed {
+        Typed { at, is_ago: false }
+    }
+}
+
+fn unquoted(text: &str) -> &str {
+    text.trim().trim_matches(['"', '\'', '`']).trim()
 }
 
 fn snapshot(id: &str) -> Result<At, String> {

@@ -51,6 +51,7 @@ mod texts;
 mod timeline;
 mod trash;
 mod typed;
+mod typed_time;
 mod uri;
 mod usage_error;
 mod verify;
@@ -344,6 +345,7 @@ fn run(cli: Cli) -> Outcome {
             Some(outcome) => outcome,
             None => with_daemon_or_store(global, restore.store(), *restore, restore::Restore::run),
         },
+        Command::Promote(promote) if promote.is_as_is() => on_runtime(promote.run_as_is(global.output)),
         Command::Promote(promote) => with_daemon_or_store(global, promote.store(), promote, promote::Promote::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New(new)) => new.run(global.output),

@@ -4,8 +4,7 @@ use headwater_model::Ts;
 use headwater_protocol::admin::Position;
 use jiff::{Timestamp, Zoned};
 
-/// The time from which `-15m` is counted, by this machine's clock and in its time zone. The service learns the source's time
-/// only from its oplog.
+/// The time by this machine's clock, in its time zone. `cli::typed_time` corrects a time such as `-15m` by the source's clock.
 pub fn now() -> Zoned {
     Zoned::now()
 }

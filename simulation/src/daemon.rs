@@ -10,6 +10,7 @@ use headwater_host::memory::MemoryDisk;
 use headwater_host::real::TlsAcceptor;
 use headwater_host::{ExitReason, Host, Kv};
 use headwater_model::{BackupState, KeyRole};
+use headwater_node::settings::LossLimits;
 use headwater_node::settings::{GroomRules, Tuning};
 use headwater_protocol::admin::Status;
 use headwater_protocol::internal::ClusterKey;
@@ -208,6 +209,13 @@ impl Run {
             },
             recovery_image_seconds: self.tuning.recovery_image_seconds,
             window_image_entries: 50,
+            loss: match mutants::is(Mutant::LossesUnseen) {
+                true => LossLimits {
+                    percent: 0,
+                    within_s: 1,
+                },
+                false => LossLimits::default(),
+            },
             maintenance_seconds: self.tuning.tend_seconds,
             merge: MergeSettings {
                 segment_bytes: 200_000,

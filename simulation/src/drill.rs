@@ -16,7 +16,7 @@ use crate::world::World;
 use crate::{run, time, user_actions};
 
 /// Clocks are set forward by this much at a time, so that a snapshot is due and expired ones are removed.
-const STEP: Duration = Duration::from_hours(6);
+pub(crate) const STEP: Duration = Duration::from_hours(6);
 /// Together ten days.
 const STEPS: usize = 40;
 /// The time for everything that is due after a step.
@@ -101,7 +101,7 @@ pub(crate) fn newest(source: &Shared) -> Ts {
 }
 
 /// Drops every collection, as an attacker would.
-fn drop_all(source: &Shared) {
+pub(crate) fn drop_all(source: &Shared) {
     let mut source = set::lock(source);
     let all = source.oplog.collections(source.oplog.count());
     let all: Vec<_> = all.map(|(uuid, meta)| (uuid, meta.clone())).collect();
@@ -113,7 +113,7 @@ fn drop_all(source: &Shared) {
 }
 
 /// Advances all clocks `steps` times by [`STEP`], while users go on writing to the source.
-async fn advance_time(source: &Shared, steps: usize) {
+pub(crate) async fn advance_time(source: &Shared, steps: usize) {
     for _ in 0..steps {
         time::skip(STEP);
         for _ in 0..SETTLES.as_secs() {
@@ -124,7 +124,7 @@ async fn advance_time(source: &Shared, steps: usize) {
 }
 
 /// Whether every entry up to this position can be restored.
-async fn is_offered(world: &World, set: &ReplicaSetId, at: Ts) -> Result<bool, String> {
+pub(crate) async fn is_offered(world: &World, set: &ReplicaSetId, at: Ts) -> Result<bool, String> {
     let timeline: Timeline = user_actions::timeline(world, 0)
         .await
         .ok_or("no daemon says what can be restored")?;

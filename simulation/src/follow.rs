@@ -1,19 +1,20 @@
 //! The drill of a standby. A restore follows the backup through all faults of its seed, while its target holds elections and
 //! loses messages. It must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a
-//! power cut.
+//! power cut. In another ending, the source loses everything during an outage, and nobody looks for days.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bson::doc;
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all, join3};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, RestoreView};
 use headwater_protocol::follow::{FollowerState, FollowerView, PromotionRequest};
 use rand::{Rng, RngCore};
 use tokio::time::{Instant, sleep};
 
+use crate::drill::{STEP, advance_time, drop_all, is_offered, newest};
 use crate::mongo::set;
 use crate::oracle::Violation;
 use crate::oracle::standby::{self, StandbyOracle};
@@ -23,12 +24,16 @@ use crate::store_drill::failed;
 use crate::target::SharedServer;
 use crate::user::UserRequest;
 use crate::world::World;
-use crate::{chaos, names, trace, user_actions};
+use crate::{chaos, names, time, trace, user_actions};
 
 /// The pause between two looks of the user.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Longer than any pause of a process and any transaction, so that a former owner would have written by then.
 const AFTERMATH: Duration = Duration::from_secs(90);
+/// Longer than the span within which the data of a loss disappears.
+const OUTAGE: Duration = Duration::from_mins(15);
+/// Four days, which is longer than the point-in-time window, and than a follower keeps its images.
+const STEPS_UNATTENDED: usize = 16;
 
 /// The faults last longer, since the follower begins only after the initial sync.
 pub fn adapt(draw: &mut Draw) {
@@ -36,6 +41,25 @@ pub fn adapt(draw: &mut Draw) {
     draw.safety_s += 60;
     // A follower needs a point-in-time window.
     draw.short_window = draw.short_window.map(|hours| hours.max(1));
+}
+
+/// The source is a replica set whose users drop and release nothing themselves.
+pub fn adapt_to_loss(draw: &mut Draw) {
+    adapt(draw);
+    draw.cluster = None;
+    draw.short_window = None;
+    draw.snapshot_interval_s = STEP.as_secs();
+    draw.workload.ddl = 0;
+    draw.chaos.user = None;
+}
+
+/// What follows once the follower has caught up.
+#[derive(Clone, Copy, Debug)]
+pub enum Ending {
+    /// A user promotes it.
+    Promotion,
+    /// Every collection is dropped.
+    Loss,
 }
 
 struct Drill<'a> {
@@ -46,7 +70,7 @@ struct Drill<'a> {
 }
 
 /// Runs the drill.
-pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+pub async fn drill(world: &Rc<World>, ending: Ending) -> Result<(), Violation> {
     let drill = Drill {
         world,
         name: names::deployment().ok_or_else(|| failed("there is no deployment"))?,
@@ -60,15 +84,14 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let (violation, (), ()) = join3(run::through_faults(world), drill.attend(), drill.disturb_target()).await;
     violation.map_or(Ok(()), Err)?;
 
-    let newest = world.parts.oracle.sets().iter().map(|source| {
-        let source = set::lock(source);
-        source.oplog.position(source.oplog.count()).ts
-    });
-    let newest = newest.max();
+    let present = world.parts.oracle.sets().iter().map(newest).max();
     let follower = drill
-        .until("caught up", |follower| follower.at.map(Ts::from) >= newest)
+        .until("caught up", |follower| follower.at.map(Ts::from) >= present)
         .await?;
-    drill.promote(follower.restore).await
+    match ending {
+        Ending::Promotion => drill.promote(follower.restore).await,
+        Ending::Loss => drill.lose_everything().await,
+    }
 }
 
 impl Drill<'_> {
@@ -158,6 +181,50 @@ impl Drill<'_> {
                 _ => sleep(LOOK_EVERY).await,
             }
         }
+    }
+
+    /// No follower passes a loss that nobody has accepted, and no backup from before it expires.
+    async fn lose_everything(&self) -> Result<(), Violation> {
+        let world = self.world;
+        let mut random = world.parts.rng("loss");
+        let (set, source) = world
+            .parts
+            .sets()
+            .into_iter()
+            .next()
+            .ok_or_else(|| failed("there is no source"))?;
+
+        let away = Duration::from_millis(random.gen_range(0..3000));
+        let bounce_agents = world
+            .agents
+            .iter()
+            .map(|agent| World::bounce_agent(agent.clone(), world.parts.clone(), away));
+        let attack = async {
+            let last_good = newest(&source);
+            drop_all(&source);
+            self.oracle.borrow_mut().unaccepted_loss = Some(newest(&source));
+            time::skip(OUTAGE);
+            set::lock(&source).write(doc! { "op": "n", "ns": "", "o": { "msg": "later" } }, Vec::new());
+            last_good
+        };
+        let (_, last_good) = join(join_all(bounce_agents), attack).await;
+
+        // The daemons die before, while or after they apply the drops.
+        sleep(Duration::from_millis(random.gen_range(0..5000))).await;
+        let daemons = world.daemons.iter().cloned();
+        join_all(
+            daemons.map(|daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY)),
+        )
+        .await;
+
+        advance_time(&source, STEPS_UNATTENDED).await;
+        self.judge_history()?;
+        if !is_offered(world, &set, last_good).await.map_err(failed)? {
+            return Err(failed(format!(
+                "the backup from before the loss has expired: {last_good} is not offered"
+            )));
+        }
+        Ok(())
     }
 
     async fn promote(&self, restore: u64) -> Result<(), Violation> {

@@ -78,6 +78,9 @@ struct Flags {
     /// A restore follows the backup through the faults, and is promoted
     #[arg(long, group = "story")]
     follow: bool,
+    /// The same, but every collection is dropped during an outage, and nobody accepts that
+    #[arg(long, group = "story")]
+    loss: bool,
     /// Lose agents, the store and daemons, and wait for the notifications
     #[arg(long, group = "story")]
     alarm: bool,
@@ -168,6 +171,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.copy, Drill::Copy),
         (flags.skew, Drill::Skew),
         (flags.follow, Drill::Follow),
+        (flags.loss, Drill::Loss),
         (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),

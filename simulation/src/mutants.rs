@@ -104,10 +104,12 @@ pub enum Mutant {
     OnlyLeaderNotifies,
     /// A missing master key raises no alert.
     LostKeyUntold,
+    /// Neither heads nor followers see a loss.
+    LossesUnseen,
 }
 
 /// All mutants.
-pub const ALL: [Mutant; 46] = [
+pub const ALL: [Mutant; 47] = [
     Mutant::DiskForgetsFlush,
     Mutant::StoreOverwrites,
     Mutant::ListForgetsLast,
@@ -154,6 +156,7 @@ pub const ALL: [Mutant; 46] = [
     Mutant::AgentsHideAbilities,
     Mutant::OnlyLeaderNotifies,
     Mutant::LostKeyUntold,
+    Mutant::LossesUnseen,
 ];
 
 thread_local! {

@@ -11,6 +11,7 @@ use tokio::runtime::{Builder, RngSeed};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
+use crate::follow::Ending;
 use crate::mongo::Shared;
 use crate::mongo::set::{self, Role};
 use crate::mutants::{self, Mutant};
@@ -63,6 +64,8 @@ pub enum Drill {
     Skew,
     /// See [`follow`].
     Follow,
+    /// See [`follow`].
+    Loss,
     /// See [`alarm`].
     Alarm,
     /// See [`rare_moments`].
@@ -151,6 +154,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::Copy) => " --copy",
         Some(Drill::Skew) => " --skew",
         Some(Drill::Follow) => " --follow",
+        Some(Drill::Loss) => " --loss",
         Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
@@ -218,6 +222,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Skew) => skew::adapt(&mut draw),
         Some(Drill::Follow) => follow::adapt(&mut draw),
+        Some(Drill::Loss) => follow::adapt_to_loss(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
@@ -245,7 +250,8 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::ClockJump) => clock_jump::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Skew) => skew::drill(&world).await,
-        Some(Drill::Follow) => follow::drill(&world).await,
+        Some(Drill::Follow) => follow::drill(&world, Ending::Promotion).await,
+        Some(Drill::Loss) => follow::drill(&world, Ending::Loss).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,

@@ -232,6 +232,19 @@ fn the_mutant_of_standbys_is_found() {
 
 #[test]
 #[ignore = "mutants are in the matrix"]
+fn the_mutant_of_losses_is_found() {
+    is_found(Mutant::LossesUnseen, Some(Drill::Loss), "which nobody has accepted");
+}
+
+#[test]
+fn no_follower_passes_a_loss_and_no_backup_from_before_it_expires() {
+    let drill = Some(Drill::Loss);
+    let seeds = if drill_seeds().end > 3 { 0..8 } else { 0..1 };
+    none_failed(&all(seeds, Options { drill, ..SWARM }));
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
 fn the_mutant_of_window_images_is_found() {
     is_found(Mutant::WindowImageStale, None, "a restore equals the source");
 }

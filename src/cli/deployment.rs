@@ -16,6 +16,7 @@ use headwater_protocol::admin::{
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::cli::follower;
 use crate::cli::uri::Source;
 use crate::cli::waiting::Waiting;
 use crate::cli::{complete, deployment_name, losses, preview, status, timeline, trash, weakening};
@@ -238,6 +239,7 @@ impl Deployment {
             }
             Deployment::Stop { name, yes } => {
                 let about = format!("This stops the backup of {name}: new writes are no longer protected.");
+                follower::announce(client, &name, follower::STANDS_STILL).await;
                 confirm::if_interactive(&about, name.as_str(), yes, format)?;
                 show(&client.post_empty(&format!("{}/stop", route(&name))).await?, format)
             }
@@ -252,6 +254,7 @@ impl Deployment {
             } => {
                 let view: DeploymentView = client.get(&route(&name)).await?;
                 let about = losses::of_resync(&view);
+                follower::announce(client, &name, follower::WAITS_FOR_RESYNC).await;
                 if dry_run {
                     let sets: Vec<_> = view.replica_sets.iter().map(|set| &set.name).collect();
                     return preview::print(
@@ -287,6 +290,13 @@ async fn update(
     yes: bool,
     format: Format,
 ) -> Outcome {
+    if source.as_ref().is_some_and(|source| source.new_source) {
+        follower::announce(client, name, follower::GETS_NEW_SOURCE).await;
+    }
+    if filter.is_some() {
+        follower::announce(client, name, follower::GETS_NEW_FILTER).await;
+    }
+
     if confirm::will_ask(yes, format) {
         let current: DeploymentView = client.get(&route(name)).await?;
         let mut about = Vec::new();
@@ -321,6 +331,7 @@ async fn remove(client: &Client, name: DeploymentName, dry_run: bool, yes: bool,
     // The name is checked before the user has to confirm anything.
     let _: DeploymentView = client.get(&route(&name)).await?;
     let notice = trash::deletion_notice(client).await?;
+    follower::announce(client, &name, follower::STANDS_STILL).await;
 
     if dry_run {
         let timeline = timeline::fetch(client, &name).await?;

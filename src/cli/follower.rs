@@ -1,14 +1,15 @@
 //! `restore --follow`: its options, and a follower as text.
 
 use clap::Args;
+use headwater_client::client::Client;
 use headwater_config::quantity;
 use headwater_model::DeploymentName;
-use headwater_protocol::admin::RestoreView;
+use headwater_protocol::admin::{RestoreState, RestoreView};
 use headwater_protocol::follow::{FollowOptions, FollowerState, FollowerView};
 
 use crate::cli::past::printable;
 use crate::cli::restores;
-use crate::output::seconds;
+use crate::output::{remark, seconds};
 use crate::restore_point::{position, short_position};
 
 /// The options that make a restore a follower.
@@ -129,6 +130,47 @@ pub fn cancelled_text(view: &RestoreView) -> String {
          writes stays. You can still promote it, or continue with the same `restore --follow`.",
         view.id, view.plan.to
     )
+}
+
+/// What `--new-source` does to the target of a follower.
+pub const GETS_NEW_SOURCE: &str = "It will get the data of the new source, and lose whatever that lacks. It pauses first only if that is \
+                                   a large part of its data. To keep it as it is, promote it or cancel its restore first.";
+/// The same for a resync.
+pub const WAITS_FOR_RESYNC: &str = "It gets no changes until the resync ends.";
+/// The same for another filter.
+pub const GETS_NEW_FILTER: &str =
+    "A collection that leaves the backup gets no more changes there, and one that enters it is loaded.";
+/// The same for a backup that is stopped or removed.
+pub const STANDS_STILL: &str = "It gets no more changes.";
+/// The same for the release of the hold of a loss.
+pub const PASSES_LOSS: &str = "If it has paused before this loss, it will lose the same data.";
+/// The same for collections that are emptied on purpose.
+pub const REPEATS_PURGES: &str = "It will lose whatever disappears from these collections, without a pause.";
+
+/// A sentence for each follower, with what a command does to its target.
+pub fn consequences(followers: &[FollowerView], consequence: &str) -> Vec<String> {
+    let line = |follower: &FollowerView| {
+        format!(
+            "Follower {} keeps {} up to date. {consequence}",
+            follower.restore, follower.target
+        )
+    };
+    followers.iter().map(line).collect()
+}
+
+/// Prints the [`consequences`] before a command acts, also if it asks for no confirmation. The command reports any error itself.
+pub async fn announce(client: &Client, name: &DeploymentName, consequence: &str) {
+    let restores: Vec<RestoreView> = client.get("/api/v1/restores").await.unwrap_or_default();
+    let own = restores
+        .into_iter()
+        .filter(|restore| restore.plan.replica_set.deployment() == name);
+    let running = own.filter(|restore| restore.state == RestoreState::Running);
+    for line in consequences(
+        &Vec::from_iter(running.filter_map(|restore| restore.follower)),
+        consequence,
+    ) {
+        remark(&line);
+    }
 }
 
 /// A line for each follower of a deployment.

@@ -5,11 +5,13 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
-use headwater_protocol::admin::{At, DeploymentView};
+use headwater_protocol::admin::DeploymentView;
 use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, HoldsView};
 
+use crate::at::Typed;
 use crate::cli::complete;
 use crate::cli::restore::point_in_time;
+use crate::cli::{follower, typed_time};
 use crate::confirm;
 use crate::output::{Format, advice, counted, table, warning};
 use crate::restore_point;
@@ -35,7 +37,7 @@ pub enum Hold {
         name: DeploymentName,
         /// The last point in time to keep: latest, -15m, 15:20, '2026-12-18 15:20', a snapshot, or an oplog position
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-        at: At,
+        at: Typed,
         /// Reason, shown to other users
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -87,7 +89,10 @@ impl Hold {
                 }
                 return format.print_with_user_text(&views, |views| list(views));
             }
-            Hold::Add { name, at, reason } => client.post(&route(&name), &HoldRequest { at, reason }).await?,
+            Hold::Add { name, at, reason } => {
+                let at = typed_time::resolve(client, &name, at).await?;
+                client.post(&route(&name), &HoldRequest { at, reason }).await?
+            }
             Hold::Release { name, number, yes } => {
                 let view: HoldsView = client.get(&route(&name)).await?;
                 let Some(hold) = view.holds.iter().find(|hold| hold.number == number) else {
@@ -101,6 +106,9 @@ impl Hold {
                     hold.window_hours,
                     restore_point::short_position(hold.at)
                 );
+                if hold.cause != "user" {
+                    follower::announce(client, &name, follower::PASSES_LOSS).await;
+                }
                 confirm::on_terminal(&about, name.as_str(), yes)?;
                 client.delete_and_read(&format!("{}/{number}", route(&name))).await?
             }
@@ -112,6 +120,7 @@ impl Hold {
                         "A loss in {} will raise no alert and place no hold.",
                         patterns.join(", ")
                     );
+                    follower::announce(client, &name, follower::REPEATS_PURGES).await;
                     confirm::if_interactive(&about, name.as_str(), yes, format)?;
                 }
 

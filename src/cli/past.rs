@@ -22,8 +22,9 @@ use headwater_config::quantity;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::ReadOptions;
 
+use crate::at::Typed;
 use crate::cli::deployment_name::Named;
-use crate::cli::snapshot_id;
+use crate::cli::typed_time;
 
 /// The limits of a request.
 #[derive(Clone, Debug, Args)]
@@ -46,12 +47,10 @@ impl Limits {
     }
 }
 
-/// An optional instant, with the whole id if it names a snapshot.
-pub(super) async fn resolve_snapshot_id(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
+/// [`typed_time::resolve`] for an optional point in time.
+pub(super) async fn resolve_time(client: &Client, source: &Named, at: Option<Typed>) -> Outcome<Option<At>> {
     match at {
-        Some(at) => snapshot_id::of_point_in_time(client, &source.deployment, at)
-            .await
-            .map(Some),
+        Some(at) => typed_time::resolve(client, &source.deployment, at).await.map(Some),
         None => Ok(None),
     }
 }

@@ -1,5 +1,7 @@
 //! `headwater promote`: makes the target of a follower an ordinary database.
 
+mod as_is;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,10 +13,11 @@ use headwater_model::{DeploymentName, redact};
 use headwater_protocol::admin::{At, RestoreState, RestoreView};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 
+use crate::at::Typed;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::past::printable;
 use crate::cli::restore::{self, verdict};
-use crate::cli::{complete, deployment_name, restores, snapshot_id, typed, uri};
+use crate::cli::{complete, deployment_name, restores, typed, typed_time, uri};
 use crate::confirm;
 use crate::output::{self, Format, pairs};
 use crate::restore_point::position;
@@ -25,14 +28,19 @@ use crate::restore_point::position;
   headwater promote shop --at latest --verify
   headwater promote shop --at latest --source-lost
   headwater promote shop --restore 7 --at 15:24
-  headwater promote shop --at latest --source-lost --to-uri-file standby.uri --store s3://backups/prod\n")]
+  headwater promote shop --at latest --source-lost --to-uri-file standby.uri --store s3://backups/prod
+  headwater promote shop --as-is --to-uri-file standby.uri\n")]
 pub struct Promote {
     /// Deployment that the target follows [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<DeploymentName>,
     /// Point in time, as for a restore; it may be earlier than the target's
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = restore::point_in_time, add = complete::points_in_time())]
-    at: At,
+    #[arg(required_unless_present = "as_is")]
+    at: Option<Typed>,
+    /// Promote the target where it stands, without a daemon or a store; what only the backup has is listed, with exit code 12
+    #[arg(long, requires = "name", conflicts_with_all = ["at", "restore", "verify", "filter", "rules", "store", "config"])]
+    as_is: bool,
     /// Restore number of the follower [default: the only one]
     #[arg(long, value_name = "ID", conflicts_with_all = ["to_uri", "to_uri_file", "store", "config"])]
     restore: Option<u64>,
@@ -70,6 +78,11 @@ impl Promote {
         self.from.wanted(self.name.as_ref())
     }
 
+    /// Whether the command needs only the target.
+    pub fn is_as_is(&self) -> bool {
+        self.as_is
+    }
+
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let name = deployment_name::or_only(client, self.name.clone()).await?;
@@ -93,13 +106,10 @@ impl Promote {
 
         // `latest` is resolved again, so it has the writes that came during the confirmation.
         let ordered: RestoreView = restore::planned(async || client.post_idempotent(&path, &request).await).await?;
-        let mut done = until_ended(client, ordered.id)
-            .await
-            .map_err(|error| match error.exit {
-                Exit::Interrupted if !client.is_of_own_process => error,
-                _ => error
-                    .help("the target may not be ready for applications; fix any cause, and run this command again"),
-            })?;
+        let mut done = match until_ended(client, ordered.id).await {
+            Ok(done) => done,
+            Err(error) => return Err(explain_failure(client, ordered.id, error).await),
+        };
         if done.state == RestoreState::Finished && done.plan.at != ordered.plan.at {
             let message = format!(
                 "another order has promoted the target at {} instead",
@@ -114,25 +124,54 @@ impl Promote {
         restore::complete(&done)
     }
 
-    async fn request(&self, client: &Client, name: &DeploymentName) -> Outcome<PromotionRequest> {
+    fn target_uri(&self) -> Outcome<Option<String>> {
         let mut uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri.clone())?;
         // A variable that was set for another command must not overrule --restore.
         if uri.is_none() && self.restore.is_none() {
             uri = typed::variable(uri::TARGET.variable);
         }
+        uri.map(|uri| uri::TARGET.with_password(uri)).transpose()
+    }
+
+    async fn request(&self, client: &Client, name: &DeploymentName) -> Outcome<PromotionRequest> {
+        let uri = self.target_uri()?;
         if uri.is_none() && client.is_of_own_process {
             let error = CommandError::new(Exit::Usage, "a store does not know the targets that follow it");
             return Err(error.help("add --to-uri or --to-uri-file"));
         }
 
         Ok(PromotionRequest {
-            at: snapshot_id::of_point_in_time(client, name, self.at.clone()).await?,
-            uri: uri.map(|uri| uri::TARGET.with_password(uri)).transpose()?,
+            at: typed_time::resolve(client, name, self.at.clone().unwrap_or(At::Latest.into())).await?,
+            uri,
             restore: self.restore,
             source_lost: self.source_lost,
             verify: self.verify,
             rules: restore::rules::read(self.filter.as_ref(), self.rules.as_deref())?,
         })
+    }
+}
+
+/// Says in which state a failed promotion has left the target. One that was withdrawn is set to follow again.
+async fn explain_failure(client: &Client, id: u64, error: CommandError) -> CommandError {
+    if error.exit == Exit::Interrupted && !client.is_of_own_process {
+        return error;
+    }
+    let view = restores::of(client, id).await.ok();
+    let withdrawn = view.filter(|view| view.follower.as_ref().is_some_and(|follower| follower.withdrawn));
+    let Some(reason) = withdrawn.and_then(|view| view.error) else {
+        return error.help("the target may not be ready for applications; fix any cause, and run this command again");
+    };
+
+    let error = CommandError::new(Exit::Conflict, printable(&reason));
+    if client.is_of_own_process {
+        return error.help("the target can follow again");
+    }
+    let resumed: Outcome<RestoreView> = client.post_empty(&format!("/api/v1/restores/{id}/resume")).await;
+    match resumed {
+        Ok(_) => error.help("the target goes on following"),
+        Err(_) => error.help(format!(
+            "restore {id} has stopped; resume it to let the target go on following"
+        )),
     }
 }
 

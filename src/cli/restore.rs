@@ -38,7 +38,7 @@ use crate::cli::follower::Following;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::archive::Sink;
 use crate::cli::uri::{self, Names, Target};
-use crate::cli::{complete, snapshot_id, typed};
+use crate::cli::{complete, typed, typed_time};
 use crate::output::{self, Format};
 use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
@@ -184,8 +184,8 @@ pub(crate) fn prefer_typed_destination(command: clap::Command, arguments: &[OsSt
     })
 }
 
-pub(crate) fn point_in_time(text: &str) -> Result<At, String> {
-    at::parse(text, &restore_point::now())
+pub(crate) fn point_in_time(text: &str) -> Result<at::Typed, String> {
+    at::Typed::parse(text, &restore_point::now())
 }
 
 fn typed_at(text: &str) -> Result<TypedAt, String> {
@@ -294,7 +294,11 @@ impl Restore {
         }
 
         let source = Named::or_only(client, self.source.clone()).await?;
-        self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
+        let typed = at::Typed {
+            at: self.at.at,
+            is_ago: self.at.is_ago,
+        };
+        self.at.at = typed_time::resolve(client, &source.deployment, typed).await?;
         let request = self.request(source.member.clone(), rules);
         headwater_point::rules::check(&request).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
 

@@ -7,7 +7,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
-use headwater_protocol::admin::{At, SnapshotView};
+use headwater_protocol::admin::SnapshotView;
 
 /// Completes the id of a snapshot from its last part.
 pub async fn full_id(client: &Client, name: &DeploymentName, wanted: SnapshotId) -> Outcome<SnapshotId> {
@@ -15,11 +15,10 @@ pub async fn full_id(client: &Client, name: &DeploymentName, wanted: SnapshotId)
     by_last_part(&snapshots, wanted)
 }
 
-/// Like [`full_id`], for the point in time of a restore, which accepts any end of an id. Other points in time stay as they are.
-pub async fn of_point_in_time(client: &Client, name: &DeploymentName, at: At) -> Outcome<At> {
-    let At::Snapshot(wanted) = at else { return Ok(at) };
+/// Like [`full_id`], for the point in time of a restore, which accepts any end of an id.
+pub async fn restorable(client: &Client, name: &DeploymentName, wanted: SnapshotId) -> Outcome<SnapshotId> {
     let snapshots: Vec<SnapshotView> = client.get(&format!("/api/v1/deployments/{name}/snapshots")).await?;
-    find_restorable(&snapshots, wanted).map(At::Snapshot)
+    find_restorable(&snapshots, wanted)
 }
 
 /// The snapshot with this id or last part. A shorter end does not suffice, since deletions use this: a mistyped letter must

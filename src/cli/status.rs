@@ -393,6 +393,8 @@ pub mod samples {
             troubles: Vec::new(),
             agent: None,
             clocks: None,
+            source_time_ms: None,
+            last_write: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
             unreadable: None,

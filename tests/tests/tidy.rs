@@ -117,8 +117,8 @@ const CRATES: [(&str, &[&str]); 36] = [
     (
         "headwater",
         &[
-            "agent", "api", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "node", "notify",
-            "point", "protocol", "recovery", "restore", "service", "store", "wire",
+            "agent", "api", "client", "cluster", "config", "dbpath", "follow", "host", "model", "mongo", "node",
+            "notify", "point", "protocol", "recovery", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "store", "xtask"]),
@@ -164,8 +164,9 @@ const FOLDERS: [(&str, Layers); 2] = [
         &[
             ("oplog_gaps", &[]),
             ("restores", &[]),
-            ("replica_set", &[]),
-            ("tasks", &["oplog_gaps", "replica_set", "restores"]),
+            ("loss", &[]),
+            ("replica_set", &["loss"]),
+            ("tasks", &["loss", "oplog_gaps", "replica_set", "restores"]),
         ],
     ),
 ];
@@ -188,7 +189,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
         ],
     ),
     ("object_store", &["store", "simulation"]),
-    ("ring", &["store", "tests", "wire"]),
+    ("ring", &["restore", "store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
     ("clap", &["headwater", "simulation", "xtask"]),

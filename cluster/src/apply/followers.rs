@@ -12,7 +12,7 @@ use super::{replica_sets, restores};
 use crate::command::FollowCommand;
 use crate::queries::followers::current;
 use crate::queries::sharding::member_of;
-use crate::records::followers::{Following, Promotion, Standing};
+use crate::records::followers::{Following, Milestone, Promotion, Standing};
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::{Restore, RestoreProgress, RestoreState};
@@ -180,6 +180,9 @@ fn report(state: &mut State, id: u64, epoch: Epoch, standing: Standing, progress
 
 fn resume(state: &mut State, id: u64, losses: &BTreeSet<Ts>) -> Answer {
     let (mut restore, mut following) = find(state, id)?;
+    if following.milestone == Some(Milestone::Withdrawn) {
+        following.promotion = None;
+    }
     match restore.state {
         RestoreState::Running => {}
         RestoreState::Failed => run_again(state, &mut restore, &mut following)?,
@@ -229,5 +232,6 @@ fn run_again(state: &mut State, restore: &mut Restore, following: &mut Following
     if let Some(promotion) = &mut following.promotion {
         promotion.has_arrived = false;
     }
+    following.milestone.take_if(|last| *last == Milestone::Withdrawn);
     Ok(())
 }

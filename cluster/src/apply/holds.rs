@@ -4,18 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{DeploymentName, limits};
 
-use crate::queries::deployments;
-use crate::records::holds::{Hold, HoldCause};
+use crate::queries::{deployments, followers};
+use crate::records::holds::{Hold, HoldCause, Witness};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
 pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> Answer {
     deployments::find(state, name)?;
-    let window_hours = state.longest_window(name);
-    let holds = &mut state.holds.entry(name.clone()).or_default().all;
-    let reason = shorten(&wanted.reason, limits::FINDING_MAX_BYTES);
+    let wanted = Hold {
+        window_hours: state.longest_window(name),
+        reason: shorten(&wanted.reason, limits::FINDING_MAX_BYTES),
+        released_ms: None,
+        ..wanted.clone()
+    };
+    if wanted.extent.is_some() {
+        return record_loss(state, name, wanted).map(|()| Response::Done);
+    }
 
+    let holds = &mut state.holds.entry(name.clone()).or_default().all;
     let is_same = |hold: &&mut Hold| (hold.at, hold.cause) == (wanted.at, wanted.cause);
     if let Some(known) = holds.values_mut().find(is_same) {
         // Only a user can place a hold again that a user has released.
@@ -23,18 +30,58 @@ pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> 
             known.released_ms = None;
         }
         if known.is_active() {
-            known.reason = reason;
+            known.reason = wanted.reason;
         }
         return Ok(Response::Done);
     }
+    add(holds, name, wanted).map(|()| Response::Done)
+}
 
-    let hold = Hold {
-        window_hours,
-        reason,
-        released_ms: None,
-        ..wanted.clone()
-    };
-    add(holds, name, hold).map(|()| Response::Done)
+/// Records a loss, which is reported again as it grows and after every restart. A hold grows with it only until somebody has
+/// accepted it. The rest then gets a hold of its own.
+fn record_loss(state: &mut State, name: &DeploymentName, mut loss: Hold) -> Result<(), Response> {
+    let followers = followers::current(state).filter(|(_, restore, _)| restore.replica_set.deployment() == name);
+    let accepted = BTreeSet::from_iter(followers.flat_map(|(.., following)| following.accepted_losses.clone()));
+
+    let holds = &mut state.holds.entry(name.clone()).or_default().all;
+    let parts = holds.values_mut().filter(|known| is_part_of(known, &loss));
+    if let Some(known) = parts.max_by_key(|known| known.until()) {
+        if known.extent.is_some() && known.until() >= loss.until() {
+            return Ok(());
+        }
+        if known.is_active() && !accepted.contains(&known.at) {
+            known.reason = loss.reason;
+            known.extent = loss.extent;
+            return Ok(());
+        }
+        if known.extent.is_none() {
+            return Ok(());
+        }
+        loss.at = known.until();
+    }
+
+    let position = loss.at;
+    add(holds, name, loss)?;
+
+    // Followers accept by position, and none has seen this loss yet.
+    let restores = state.restores.values_mut();
+    for restore in restores.filter(|restore| restore.replica_set.deployment() == name) {
+        if let Some(following) = &mut restore.following {
+            following.accepted_losses.remove(&position);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a hold stands for a loss, or for its beginning.
+fn is_part_of(known: &Hold, loss: &Hold) -> bool {
+    let begins_there = known.at == loss.at;
+    let overlaps = known.at < loss.until() && loss.at < known.until();
+    known.cause == loss.cause
+        && match known.witness() {
+            Some(_) => known.witness() == loss.witness() && (begins_there || overlaps),
+            None => begins_there && matches!(loss.witness(), Some(Witness::ReplicaSet(_))),
+        }
 }
 
 /// Takes the release of a hold back. It gets a new number if its record has made room for another since.
@@ -42,7 +89,7 @@ pub(super) fn reinstate(state: &mut State, name: &DeploymentName, hold: Hold) ->
     let holds = &mut state.holds.entry(name.clone()).or_default().all;
     let Some(known) = holds
         .values_mut()
-        .find(|known| (known.at, known.cause) == (hold.at, hold.cause))
+        .find(|known| (known.at, known.cause, known.witness()) == (hold.at, hold.cause, hold.witness()))
     else {
         return add(holds, name, hold);
     };
@@ -107,6 +154,7 @@ mod tests {
     use crate::apply::apply;
     use crate::command::Command;
     use crate::queries::holds::active;
+    use crate::records::holds::Extent;
 
     fn name() -> DeploymentName {
         DeploymentName::new("shop").unwrap()
@@ -135,6 +183,7 @@ mod tests {
             reason: "gone".to_owned(),
             placed_ms: 7,
             released_ms: None,
+            extent: None,
         }
     }
 
@@ -161,6 +210,35 @@ mod tests {
             );
             assert_eq!(release(&mut state, &name(), 2, 9), Ok(Response::Done));
         }
+    }
+
+    fn loss(before: u32, until: u32) -> Hold {
+        let extent = Extent {
+            until: Ts::new(until, 1),
+            witness: Witness::ReplicaSet("rs0".to_owned()),
+        };
+        Hold {
+            extent: Some(extent),
+            ..hold(before, HoldCause::Loss)
+        }
+    }
+
+    #[test]
+    fn a_hold_grows_with_its_loss_until_it_is_released_and_the_rest_gets_another() {
+        let mut state = state();
+        let report = |state: &mut State, until| {
+            assert_eq!(place(state, &name(), &loss(5, until)), Ok(Response::Done));
+            let held = active(state, &name()).map(|(_, hold)| (hold.at.seconds(), hold.until().seconds()));
+            Vec::from_iter(held)
+        };
+        assert_eq!(report(&mut state, 6), [(5, 6)]);
+        assert_eq!(report(&mut state, 8), [(5, 8)]);
+
+        assert!(release(&mut state, &name(), 1, 9).is_ok());
+        assert_eq!(report(&mut state, 6), [], "a restart reads the same entries again");
+        assert_eq!(report(&mut state, 9), [(8, 9)]);
+        assert_eq!(report(&mut state, 12), [(8, 12)]);
+        assert_eq!(report(&mut state, 8), [(8, 12)]);
     }
 
     #[test]

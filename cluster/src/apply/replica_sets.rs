@@ -1,11 +1,11 @@
 //! Replica sets are registered and assigned, and their backups advance.
 
-use headwater_model::{ClockStep, Epoch, Incarnation, Optime, Phase, ReplicaSetId, limits};
+use headwater_model::{ClockStep, Epoch, Feature, Incarnation, Optime, Phase, ReplicaSetId, limits};
 
 use super::phases;
 use crate::queries::deployments;
 use crate::records::nodes::NodeId;
-use crate::records::replica_sets::{HeadStop, ImageRef, ReplicaSet};
+use crate::records::replica_sets::{HeadStop, ImageRef, Predecessor, ReplicaSet};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
@@ -63,6 +63,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         clock_steps: Vec::new(),
         source_id: None,
         window_images: Vec::new(),
+        predecessor: None,
     };
     let answer = record.assigned();
     state.replica_sets.insert(set.clone(), record);
@@ -79,9 +80,16 @@ pub(crate) fn assign(state: &mut State, set: &ReplicaSetId, node: NodeId, expect
 }
 
 pub(crate) fn start_incarnation(state: &mut State, set: &ReplicaSetId, expected: Incarnation) -> Answer {
+    let compares_resyncs = state.has(Feature::LossExtents);
     let known = find(state, set)?;
     check_incarnation(set, known, expected)?;
 
+    if compares_resyncs && known.phase == Phase::Complete {
+        known.predecessor = known.recovery_image.as_ref().map(|image| Predecessor {
+            incarnation: expected,
+            watched: image.at.ts,
+        });
+    }
     known.incarnation = Incarnation(expected.0.saturating_add(1));
     known.phase = Phase::Starting;
     known.sync_stop = None;
@@ -122,6 +130,9 @@ pub(crate) fn set_phase(
     }
 
     known.phase = phase;
+    if phase == Phase::Complete {
+        known.predecessor = None;
+    }
     Ok(Response::Done)
 }
 

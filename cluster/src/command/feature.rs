@@ -36,6 +36,8 @@ impl Command {
             Command::RecordClockStep { .. } => Feature::ClockSteps,
             Command::SupplyKey(_) => Feature::KeyFiles,
             Command::SetExpiryTime { .. } => Feature::ExpiryTime,
+            Command::PlaceHold { hold, .. } if hold.extent.is_some() => Feature::LossExtents,
+            Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
             Command::Follow(_) => Feature::Followers,
             _ => Feature::Format2,
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{Epoch, ReplicaSetId, Ts};
 use serde::{Deserialize, Serialize};
 
-use crate::records::followers::{Following, Promotion, Standing};
+use crate::records::followers::{Following, Milestone, Promotion, Standing};
 use crate::records::restores::{PinnedImage, RestoreProgress};
 
 /// A change of a follower. `id` is the number of its restore.
@@ -38,4 +38,16 @@ pub enum FollowCommand {
         /// The request, with the plan of the promotion.
         request_json: String,
     },
+}
+
+impl FollowCommand {
+    /// Whether it has anything of [`headwater_model::Feature::GuardedPromotions`].
+    pub(super) fn guards_promotion(&self) -> bool {
+        match self {
+            FollowCommand::Start { following, .. } => following.promotion.is_some_and(|order| order.latest.is_some()),
+            FollowCommand::Promote { promotion, .. } => promotion.latest.is_some(),
+            FollowCommand::Report { standing, .. } => standing.milestone == Some(Milestone::Withdrawn),
+            FollowCommand::Resume { .. } => false,
+        }
+    }
 }

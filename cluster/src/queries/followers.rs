@@ -4,7 +4,7 @@ use headwater_model::{DeploymentName, Ts};
 
 use super::holds;
 use crate::records::followers::{Following, Milestone};
-use crate::records::holds::Hold;
+use crate::records::holds::{Hold, HoldCause, Witness};
 use crate::records::restores::{Restore, RestoreState};
 use crate::state::State;
 
@@ -27,8 +27,25 @@ impl Following {
     /// The earliest loss that no user has accepted, with the number of its hold.
     pub fn loss<'a>(&self, state: &'a State, name: &DeploymentName) -> Option<(u64, &'a Hold)> {
         holds::losses(state, name)
-            .filter(|(_, hold)| !self.accepted_losses.contains(&hold.at))
+            .filter(|(_, hold)| self.heeds(hold) && !self.accepted_losses.contains(&hold.at))
             .min_by_key(|(_, hold)| hold.at)
+    }
+
+    /// The losses that a user has accepted for this follower, or for all by releasing their holds.
+    pub fn accepted<'a>(&self, state: &'a State, name: &DeploymentName) -> Vec<&'a Hold> {
+        let all = state.holds.get(name).into_iter().flat_map(|holds| holds.all.values());
+        let losses = all.filter(|hold| hold.cause != HoldCause::User && self.heeds(hold));
+        losses
+            .filter(|hold| !hold.is_active() || self.accepted_losses.contains(&hold.at))
+            .collect()
+    }
+
+    /// What another follower has found concerns only the collections of that one.
+    fn heeds(&self, hold: &Hold) -> bool {
+        match hold.witness() {
+            Some(Witness::Follower(mark)) => Some(*mark) == self.mark,
+            _ => true,
+        }
     }
 
     /// Why follower `id` waits for a user, with the choices; `None` unless it is as close to a loss as it can get.

@@ -82,6 +82,7 @@ impl State {
             reason: String::new(),
             placed_ms: 0,
             released_ms: None,
+            extent: None,
         }
     }
 }

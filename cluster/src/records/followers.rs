@@ -42,6 +42,8 @@ pub enum Milestone {
     BeforeLoss(Ts),
     /// The promotion has completed the target, and the restore's record has its result. Only the mark may be left.
     Completed,
+    /// The promotion has failed before it changed anything for good, so the target can go on following. Since level 6.
+    Withdrawn,
 }
 
 /// Identifies a mark by the restore that has created it. A later restore can continue with it.
@@ -62,6 +64,18 @@ pub struct Promotion {
     pub verify: bool,
     /// Whether the target has arrived. The promotion may then remove the mark at any moment.
     pub has_arrived: bool,
+    /// Set if the user has asked for `latest` instead of naming the point in time. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest: Option<Latest>,
+}
+
+/// What `latest` promises of a promotion. Neither kind passes a loss that nobody has accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Latest {
+    /// The target gets all that the backup has.
+    OfBackup,
+    /// The target gets all that the source has when the promotion ends.
+    OfSource,
 }
 
 /// Where the owner has found a target.

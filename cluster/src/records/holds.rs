@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::Ts;
 use serde::{Deserialize, Serialize};
 
+use super::followers::MarkId;
 use super::snapshots::Snapshot;
 
 /// Why a hold was placed.
@@ -57,6 +58,29 @@ pub struct Hold {
     /// When it was released. A released hold is remembered for a while: an owner that reads the same oplog again after
     /// a restart must not place it again.
     pub released_ms: Option<i64>,
+    /// How far its loss reaches. Since level 6, and only if counts have shown the loss.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extent: Option<Extent>,
+}
+
+/// The end of a loss, and who has seen it. An acceptance covers the entries from the hold's point in time up to this end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// The last entry that has added to the loss. After a resync, it is the first point in time of the new incarnation.
+    pub until: Ts,
+    /// Whose counts have fallen.
+    pub witness: Witness,
+}
+
+/// Whose counts show a loss.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Witness {
+    /// The replica set with this name.
+    ReplicaSet(String),
+    /// All shards together.
+    Cluster,
+    /// The collections that one follower has. Other followers do not pause.
+    Follower(MarkId),
 }
 
 /// The holds of one deployment, and what it deletes on purpose.
@@ -74,6 +98,16 @@ impl Hold {
     pub fn search_from(&self) -> Ts {
         const LEAD_SECONDS: u32 = 120;
         Ts::new(self.at.seconds().saturating_sub(LEAD_SECONDS), 1)
+    }
+
+    /// Whose counts have shown its loss.
+    pub fn witness(&self) -> Option<&Witness> {
+        self.extent.as_ref().map(|extent| &extent.witness)
+    }
+
+    /// The end of its loss as far as that is known.
+    pub fn until(&self) -> Ts {
+        self.extent.as_ref().map_or(self.at, |extent| extent.until)
     }
 
     /// Whether it still keeps anything: it has not been released.

@@ -1,6 +1,6 @@
 //! Replica sets: the incarnation, the owner, and the progress of the backup.
 
-use headwater_model::{ClockStep, Epoch, Incarnation, NamespaceFilter, Optime, Phase, limits};
+use headwater_model::{ClockStep, Epoch, Incarnation, NamespaceFilter, Optime, Phase, Ts, limits};
 use serde::{Deserialize, Serialize};
 
 use super::nodes::NodeId;
@@ -45,6 +45,18 @@ pub struct ReplicaSet {
     /// The last steps of the source's clock, the oldest first, by which a time is found in the oplog. Since level 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clock_steps: Vec<ClockStep>,
+    /// The last complete incarnation, until the resync that follows it is compared with it. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<Predecessor>,
+}
+
+/// An incarnation that a resync has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    /// The incarnation.
+    pub incarnation: Incarnation,
+    /// The position of its last recovery image. Later entries may not have been checked for losses.
+    pub watched: Ts,
 }
 
 impl ReplicaSet {

@@ -179,6 +179,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
                 reason: "500 of 501 documents are gone".to_owned(),
                 placed_ms: 1_795_360_000_000,
                 released_ms: None,
+                extent: None,
             },
         },
         Command::ReleaseHold {

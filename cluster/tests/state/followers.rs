@@ -61,6 +61,7 @@ fn promote(second: u32) -> Command {
             at: at(second).ts,
             verify: false,
             has_arrived: false,
+            latest: None,
         },
         request_json: "{}".to_owned(),
     })
@@ -181,6 +182,7 @@ fn a_late_paused_or_failed_follower_raises_an_alert() {
         reason: "gone".to_owned(),
         placed_ms: 0,
         released_ms: None,
+        extent: None,
     };
     done(
         &mut state,

@@ -262,6 +262,7 @@ impl History {
                     reason: String::new(),
                     placed_ms: ms(now),
                     released_ms: None,
+                    extent: None,
                 };
                 done(&mut self.state, &Command::PlaceHold { name, hold });
             }

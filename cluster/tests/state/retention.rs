@@ -436,6 +436,7 @@ fn hold_at(seconds: u32) -> Command {
         reason: "every database was dropped".to_owned(),
         placed_ms: 0,
         released_ms: None,
+        extent: None,
     };
     Command::PlaceHold {
         name: deployment(),

@@ -53,6 +53,7 @@ fn hold(day: u32) -> Command {
         reason: "audit".to_owned(),
         placed_ms: 1,
         released_ms: None,
+        extent: None,
     };
     Command::PlaceHold {
         name: deployment(),

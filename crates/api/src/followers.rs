@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use headwater_backup::replica_set::progress::BackupPosition;
 use headwater_follow::daemon::{Likeness, Sources, orders, promotions};
-use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{RestoreOrder, RestoreView};
 use headwater_protocol::error::RequestError;
@@ -72,13 +72,12 @@ impl Sources for Restores {
         self.identity.compare(target, server, first).await
     }
 
-    async fn watched(&self, set: &ReplicaSetId) -> Result<Option<Ts>, RequestError> {
+    async fn position(&self, set: &ReplicaSetId) -> Result<BackupPosition, RequestError> {
         let request = PeerRequest::Standing(set.clone());
-        let position: BackupPosition = self
-            .present
-            .router
-            .call_owner(set, request, Bytes::new(), SHORT)
-            .await?;
-        Ok(position.watched.map(|until| until.ts))
+        self.present.router.call_owner(set, request, Bytes::new(), SHORT).await
+    }
+
+    async fn record_losses_of_cluster(&self, name: &DeploymentName) -> Result<(), RequestError> {
+        self.present.record_losses_of_cluster(name).await
     }
 }

@@ -69,6 +69,7 @@ impl Holds {
             reason: reason.unwrap_or_else(|| "a user asked for it".to_owned()),
             placed_ms: self.ctx.now_ms(),
             released_ms: None,
+            extent: None,
         };
         let command = Command::PlaceHold {
             name: name.clone(),

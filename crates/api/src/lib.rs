@@ -10,6 +10,7 @@ pub mod audit;
 mod checkpoints;
 mod checks;
 mod cluster;
+mod cluster_losses;
 mod copies;
 mod deployments;
 mod diagnosis;

@@ -91,6 +91,10 @@ impl Server {
             }
             PeerRequest::GroomDecision(set) => encode(ownership.set(&set).await?.live_status.groom_decision()),
             PeerRequest::Standing(set) => encode(ownership.set(&set).await?.progress().await?),
+            PeerRequest::CountHistory(set) => {
+                let set = ownership.set(&set).await?;
+                encode(set.live_status.history(set.record()?.1.incarnation))
+            }
             PeerRequest::CatchUp(set, at_least, patience) => {
                 encode(api.present.catch_up_here(&set, at_least, patience).await?)
             }

@@ -138,6 +138,7 @@ pub async fn start(
 
     let access = server.api.access.clone();
     let status = server.api.status.clone();
+    let present = server.api.present.clone();
     let duties = Duties {
         addresses: env.network.addresses().clone(),
         stores,
@@ -158,11 +159,11 @@ pub async fn start(
         }),
         survey: Arc::new(move || {
             let status = status.clone();
+            let present = present.clone();
             async move {
-                status
-                    .survey(&status.ctx.control.state(), None)
-                    .await
-                    .alert_inputs(&status)
+                let state = status.ctx.control.state();
+                let (survey, ()) = futures::join!(status.survey(&state, None), present.record_losses_of_clusters());
+                survey.alert_inputs(&status)
             }
             .boxed()
         }),

@@ -63,7 +63,7 @@ impl StatusViews {
             stop_balancer: deployment.balancer.stop,
             encryption: deployment.key.as_ref().map(encryption_view),
             backup: Some(health),
-            warnings: warnings::of_deployment(&state, name, &replica_sets),
+            warnings: warnings::of_deployment(&state, name, &replica_sets, self.ctx.now_ms()),
             leaving: None,
             followers: headwater_follow::daemon::view::of_deployment(&state, name, self.ctx.now_ms()),
             replica_sets,

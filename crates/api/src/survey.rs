@@ -300,7 +300,7 @@ impl StatusViews {
         for sets in replica_sets.chunk_by(|a, b| a.name.deployment() == b.name.deployment()) {
             let name = sets[0].name.deployment();
             if let Ok(index) = deployments.binary_search_by(|deployment| deployment.name.cmp(name)) {
-                deployments[index].warnings = crate::warnings::of_deployment(&state, name, sets);
+                deployments[index].warnings = crate::warnings::of_deployment(&state, name, sets, self.ctx.now_ms());
             }
         }
 
@@ -440,6 +440,8 @@ impl StatusViews {
             troubles: Vec::new(),
             agent: None,
             clocks: None,
+            source_time_ms: None,
+            last_write: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
             unreadable: None,
@@ -606,6 +608,8 @@ impl StatusViews {
                 seen_seconds_ago: report.received.map_or(0, |heard| heard.elapsed().as_secs()),
             }),
             clocks: report.clocks,
+            source_time_ms: set.live_status.source_time_ms(),
+            last_write: set.live_status.last_write(record.incarnation).map(Into::into),
             unknown_options: set.live_status.unknown_options(),
             unreadable: report.unreadable.as_ref().map(|names| {
                 let left_out = names.iter().filter(|name| name.is_optional());

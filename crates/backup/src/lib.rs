@@ -6,6 +6,7 @@
 //! Begin at [`replica_set::ReplicaSetContext`], which all of this work shares, and follow a slice through
 //! [`replica_set::ingest`].
 
+pub mod loss;
 pub mod oplog_gaps;
 pub mod replica_set;
 pub mod restores;

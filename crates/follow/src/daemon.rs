@@ -17,7 +17,8 @@ pub mod target_probe;
 pub mod view;
 
 use async_trait::async_trait;
-use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_backup::replica_set::progress::BackupPosition;
+use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::{Server, Target};
 use headwater_restorer::orders::Surroundings;
@@ -30,8 +31,11 @@ pub trait Sources: Surroundings {
     /// Compares a server with the sources of all deployments, beginning with `first`.
     async fn compare(&self, target: &Target, server: &Server, first: &DeploymentName) -> Likeness;
 
-    /// How far the owner of a replica set has looked for losses; `None` before its head is open.
-    async fn watched(&self, set: &ReplicaSetId) -> Result<Option<Ts>, RequestError>;
+    /// How far the backup of a replica set is, according to its owner.
+    async fn position(&self, set: &ReplicaSetId) -> Result<BackupPosition, RequestError>;
+
+    /// Records the losses that only the sum of all shards shows, as far as their owners have looked.
+    async fn record_losses_of_cluster(&self, name: &DeploymentName) -> Result<(), RequestError>;
 }
 
 /// The sources that a server is, or may be.

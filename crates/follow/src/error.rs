@@ -1,16 +1,20 @@
 //! Why a follower has stopped, by what its caller does next.
 
+use headwater_backup::loss::Loss;
 use headwater_point::source::SourceError;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::LoadError;
 use headwater_store::objects::StoreError;
 
-/// Why a step or a promotion has failed. After any error but [`FollowError::NotYet`], only a new follower can go on.
+/// Why a step or a promotion has failed. After any error but `NotYet` and `Loss`, only a new follower can go on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FollowError {
     /// The point in time cannot be restored at present. Nothing was written.
     #[error("{0}")]
     NotYet(String),
+    /// The step would repeat a loss that nobody has accepted. Nothing was written.
+    #[error("{}", .0.reason)]
+    Loss(Loss),
     /// The target or the store does not answer.
     #[error("{0}")]
     Interrupted(String),
@@ -71,7 +75,7 @@ impl From<LoadError> for FollowError {
             LoadError::Unreachable { .. } | LoadError::ProgressNotSaved(_) => {
                 FollowError::Interrupted(error.to_string())
             }
-            cause => FollowError::Rejected(cause.to_string()),
+            cause => FollowError::Rejected(cause.for_follower()),
         }
     }
 }
@@ -81,7 +85,9 @@ impl From<FollowError> for RequestError {
         let kind = match error {
             FollowError::NotYet(_) | FollowError::Backup(_) => RequestErrorKind::NotRestorable,
             FollowError::Interrupted(_) => RequestErrorKind::Unavailable,
-            FollowError::Rejected(_) | FollowError::Fenced | FollowError::Promoting => RequestErrorKind::Conflict,
+            FollowError::Rejected(_) | FollowError::Loss(_) | FollowError::Fenced | FollowError::Promoting => {
+                RequestErrorKind::Conflict
+            }
             FollowError::NoMark => RequestErrorKind::NotFound,
         };
         RequestError::new(kind, error.to_string())

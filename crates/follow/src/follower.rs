@@ -10,21 +10,24 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use headwater_backup::loss::Loss;
 use headwater_backup::replica_set::scratch::{remove_scratch, scratch};
 use headwater_model::Ts;
 use headwater_model::limits::steps;
 use headwater_protocol::admin::{DAYS_AGO, Destination, RestoreRequest};
 use headwater_protocol::error::RequestError;
-use headwater_restore::load::{Settings, predict_errors, source_fcv};
+use headwater_restore::load::{predict_errors, source_fcv};
 use headwater_restorer::Subject;
 use headwater_store::blocks::Blocks;
 
 use crate::error::FollowError;
+use crate::judge::{Judge, Ruling};
 use crate::loading;
 use crate::mark::{Claim, Mark, Order, Phase, Position};
 use crate::owned::Owned;
 use crate::point::Point;
 use crate::points::Points;
+use crate::renames;
 use crate::standby::{Claimed, Ledger, Standby};
 use crate::step::Step;
 
@@ -79,7 +82,7 @@ enum Attempt {
     Repeated,
 }
 
-/// Moves one target. After any error but [`FollowError::NotYet`], and after a dropped call, it must be replaced.
+/// Moves one target. After any error but `NotYet` and `Loss`, and after a dropped call, it must be replaced.
 pub struct Follower {
     pub(crate) target: Claimed,
     pub(crate) ledger: Ledger,
@@ -154,8 +157,9 @@ impl Follower {
         &self.remarks
     }
 
-    /// Finishes the open step, or takes one towards `goal`, which may lie in the past. A step can end before `goal`.
-    pub async fn advance(&mut self, subject: &Subject, goal: Ts) -> Result<(), FollowError> {
+    /// Finishes the open step, or takes one towards `goal`, which may lie in the past. A step can end before `goal`. Without
+    /// a `judge`, it passes any loss.
+    pub async fn advance(&mut self, subject: &Subject, goal: Ts, judge: Option<&Judge>) -> Result<(), FollowError> {
         if self.mark().phase == Phase::Completing {
             return Err(FollowError::Promoting);
         }
@@ -166,7 +170,7 @@ impl Follower {
         if self.at() == Some(goal) && self.mark().to.is_none() {
             return Ok(());
         }
-        self.step(subject, goal).boxed().await
+        self.step(subject, goal, judge).boxed().await
     }
 
     pub(crate) fn points<'a>(&'a self, subject: &'a Subject) -> Points<'a> {
@@ -177,7 +181,7 @@ impl Follower {
         }
     }
 
-    pub(crate) async fn step(&mut self, subject: &Subject, goal: Ts) -> Result<(), FollowError> {
+    pub(crate) async fn step(&mut self, subject: &Subject, goal: Ts, judge: Option<&Judge>) -> Result<(), FollowError> {
         self.watcher.doing("reading the backup");
         self.limit_memory(subject).boxed().await?;
         if self.point.is_none()
@@ -187,7 +191,7 @@ impl Follower {
         }
 
         if let Some(open) = self.mark().to.clone() {
-            if self.finish_open_step(subject, open, goal).boxed().await? {
+            if self.finish_open_step(subject, open, goal, judge).boxed().await? {
                 return Ok(());
             }
             // The target is somewhere between two points, so only digests can tell what it has.
@@ -195,13 +199,49 @@ impl Follower {
         }
 
         let to = self.points(subject).towards(self.point.as_ref(), goal).boxed().await?;
+        let to = self.judged(subject, to, judge).boxed().await?;
         self.move_to(subject, &to, &[], Attempt::First).boxed().await?;
         self.point = Some(to);
         Ok(())
     }
 
+    /// The end of a new step: `to`, or an earlier point up to which a loss is accepted. Fails if the step has any other loss.
+    async fn judged(&self, subject: &Subject, mut to: Point, judge: Option<&Judge>) -> Result<Point, FollowError> {
+        let Some((judge, at)) = judge.zip(self.mark().at.as_ref()) else {
+            return Ok(to);
+        };
+
+        // No step ends at a point with doubts, at which a collection may only seem to be missing.
+        while to.doubts.is_empty()
+            && let Some(reason) = judge.loss(&self.target, &self.ledger, self.point.as_ref(), &to).await?
+        {
+            let loss = FollowError::Loss(Loss {
+                before: at.ts,
+                until: to.position.ts,
+                reason,
+            });
+            let end = match judge.rule(at, &to.position) {
+                Ruling::Accepted => break,
+                Ruling::EndAt(end) => end,
+                Ruling::Unaccepted => return Err(loss),
+            };
+            to = match self.points(subject).towards(self.point.as_ref(), end).boxed().await {
+                Ok(earlier) if earlier.doubts.is_empty() => earlier,
+                Ok(_) | Err(FollowError::NotYet(_)) => return Err(loss),
+                Err(other) => return Err(other),
+            };
+        }
+        Ok(to)
+    }
+
     /// Repeats the open step, or else abandons it for one to `goal`. Returns `false` if the backup allows neither.
-    async fn finish_open_step(&mut self, subject: &Subject, open: Position, goal: Ts) -> Result<bool, FollowError> {
+    async fn finish_open_step(
+        &mut self,
+        subject: &Subject,
+        open: Position,
+        goal: Ts,
+        judge: Option<&Judge>,
+    ) -> Result<bool, FollowError> {
         let mut abandoned = Vec::new();
         for position in self.mark().abandoned.clone() {
             match self.points(subject).reopen(&position, self.point.as_ref()).await? {
@@ -240,6 +280,7 @@ impl Follower {
 
         abandoned.push(end);
         let to = self.points(subject).towards(None, goal).boxed().await?;
+        let to = self.judged(subject, to, judge).boxed().await?;
         match self.move_to(subject, &to, &abandoned, Attempt::First).boxed().await {
             Err(FollowError::Backup(_)) => return Ok(false),
             moved => moved?,
@@ -264,6 +305,13 @@ impl Follower {
         }
         self.require_version(to).await?;
 
+        let mut escapes = Vec::new();
+        if let Some(rules) = &self.order.request.rules {
+            escapes = renames::escapes(subject, rules, &self.ledger, self.point.as_ref(), to)
+                .boxed()
+                .await?;
+        }
+
         let is_repeated = attempt == Attempt::Repeated;
         let step = Step {
             target: &self.target,
@@ -272,6 +320,7 @@ impl Follower {
             from: self.point.as_ref(),
             abandoned,
             to,
+            escapes,
             number: self.ledger.mark.step + u64::from(!is_repeated),
             is_repeated,
             is_of_promotion: self.ledger.mark.phase == Phase::Promoting,
@@ -303,7 +352,7 @@ impl Follower {
                 &*point.source,
                 &loading::empty_choice(),
                 &self.target.guarded,
-                &Settings::new(&point.version),
+                &loading::settings(point),
             )
             .boxed()
             .await?;

@@ -7,14 +7,18 @@
 //! * `mark`: where a target stands; `owned`: what the follower has created there; `plan`: what a step does with each name. All pure.
 //! * `point`: a point in time as the target should have it; `points` opens one, or derives it from the one before.
 //! * `step` moves the target: `documents` writes what has changed, and `loading` hands whole collections to the loader.
-//! * `promotion` ends the following.
+//! * `judge` keeps a step from repeating a loss, and `renames` from unmasking a renamed collection.
+//! * `promotion` ends the following, unless `later_writes` finds any. [`as_is`] ends it without a backup, by what is `withheld`.
 //! * `standby`: the commands for the target, and the fence before them.
 //! * [`daemon`] runs followers: their orders, their actor, and their state for users.
 
+pub mod as_is;
 pub mod daemon;
 mod documents;
 mod error;
 mod follower;
+mod judge;
+mod later_writes;
 mod loading;
 mod mark;
 mod owned;
@@ -22,11 +26,14 @@ mod plan;
 mod point;
 mod points;
 mod promotion;
+mod renames;
 mod standby;
 mod step;
+mod withheld;
 
 pub use error::FollowError;
 pub use follower::{Follower, Watcher, check_request};
+pub use judge::Judge;
 pub use mark::{Claim, Lineage, Mark, Order, Phase, Position};
-pub use promotion::Promoted;
+pub use promotion::{Confirmation, Promoted};
 pub use standby::Standby;

@@ -68,7 +68,7 @@ pub(crate) async fn load_new(
         &*point.source,
         &chosen,
         &target.guarded,
-        &Settings::new(&point.version),
+        &settings(point),
         cursor,
         &saver,
     )
@@ -110,6 +110,13 @@ fn skip_unchosen_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
     cursor
 }
 
+pub(crate) fn settings(point: &Point) -> Settings {
+    Settings {
+        has_fixed_options: true,
+        ..Settings::new(&point.version)
+    }
+}
+
 /// A choice without items, for which the loader does not remark on the other collections of the target.
 pub(crate) fn empty_choice() -> Chosen {
     let mut chosen = Chosen::default();
@@ -146,7 +153,10 @@ pub(crate) async fn complete(
         &*point.source,
         chosen,
         &target.guarded,
-        &Settings::new(&point.version),
+        &Settings {
+            replaces_accounts: true,
+            ..settings(point)
+        },
         cursor,
         &last,
     )

@@ -11,6 +11,7 @@ use headwater_protocol::read_back::ReadBackReport;
 use serde::{Deserialize, Serialize};
 
 use crate::error::FollowError;
+use crate::renames::Escape;
 
 /// The format of the mark and of what is stored beside it.
 const FORMAT: u32 = 1;
@@ -22,6 +23,16 @@ pub struct Position {
     pub ts: Ts,
     /// The history of each replica set. In another one, the same timestamp may have other documents.
     pub lineages: BTreeMap<ReplicaSetId, Lineage>,
+}
+
+impl Position {
+    /// Whether a resync lies between two positions.
+    pub(crate) fn is_of_other_incarnation(&self, other: &Position) -> bool {
+        self.lineages.iter().any(|(set, own)| {
+            let theirs = other.lineages.get(set);
+            theirs.is_some_and(|theirs| theirs.incarnation != own.incarnation)
+        })
+    }
 }
 
 /// A stretch of a replica set's history within which the oplog has every change.
@@ -109,6 +120,13 @@ pub struct Mark {
     pub read_at: Option<Ts>,
     /// What a promotion has read back before it switched expiry on.
     pub verification: Option<ReadBackReport>,
+    /// What only a promotion with the backup can add at `at`, each as `what: why`. `None` if the last step has not recorded what it
+    /// withholds, as none before release 0.6.0 has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) needs_backup: Option<Vec<String>>,
+    /// The collections at `at` that a rename has taken away from their rules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) escapes: Vec<Escape>,
 }
 
 impl Mark {
@@ -140,6 +158,8 @@ impl Mark {
             abandoned: Vec::new(),
             read_at: None,
             verification: None,
+            needs_backup: None,
+            escapes: Vec::new(),
         }
     }
 

@@ -10,6 +10,7 @@ use headwater_point::naming::{Item, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::error::FollowError;
+use crate::withheld::Withheld;
 
 /// The options that `collMod` changes whatever the documents are. A change of any other reloads the collection.
 const CHANGEABLE: [&str; 4] = [
@@ -34,6 +35,9 @@ pub(crate) struct Owned {
     pub shape: Shape,
     /// The definitions that the target has rejected, each with the reason.
     pub left_out: BTreeMap<String, String>,
+    /// What a promotion switches on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<Withheld>,
 }
 
 /// What is known of the documents of a collection.
@@ -169,6 +173,7 @@ impl Owned {
             state: State::Loading(step),
             shape: shape.clone(),
             left_out: BTreeMap::new(),
+            withheld: None,
         }
     }
 

@@ -49,6 +49,8 @@ pub(crate) enum Opened {
 pub(crate) struct Followed {
     pub item: Item,
     pub shape: Shape,
+    /// The item as a promotion leaves it, if that differs.
+    pub complete: Option<Item>,
 }
 
 /// An opened point in time: the beginning or the end of a step.
@@ -155,6 +157,15 @@ impl Point {
         !self.filter.includes(name) || self.uncopied.contains(&*name.as_users_see())
     }
 
+    /// Whether the source has a collection of this name, followed or not.
+    pub fn has_name(&self, name: &Namespace) -> bool {
+        let mut all = self
+            .members
+            .values()
+            .flat_map(|member| member.data.head().collections());
+        all.any(|collection| *collection.namespace().as_users_see() == *name)
+    }
+
     pub fn has_rule(&self, data: &PointInTimeCollection) -> bool {
         self.ruled.as_ref().is_some_and(|ruled| ruled.affects(data.uuid))
     }
@@ -234,12 +245,16 @@ impl Point {
 /// The collections and views without the options by which the target would delete or reject documents of the backup.
 fn followed(chosen: &Chosen) -> Result<BTreeMap<Namespace, Followed>, FollowError> {
     let mut followed = BTreeMap::new();
-    for mut item in without_expiry(chosen.clone()).items {
+    for (mut item, original) in without_expiry(chosen.clone()).items.into_iter().zip(&chosen.items) {
         if let Some(data) = &mut item.data {
             data.change_indexes(|indexes| indexes.iter_mut().for_each(|index| _ = index.remove(PREPARE_UNIQUE)));
         }
+
+        let both = item.data.as_ref().zip(original.data.as_ref());
+        let lacks_some = both.is_some_and(|(own, whole)| own.options != whole.options || own.indexes != whole.indexes);
+        let complete = lacks_some.then(|| original.clone());
         if let Some(shape) = Shape::of(&item)? {
-            followed.insert(item.to.clone(), Followed { item, shape });
+            followed.insert(item.to.clone(), Followed { item, shape, complete });
         }
     }
     Ok(followed)

@@ -1,11 +1,13 @@
 //! Makes a target an ordinary database. Every part can be repeated, and the mark goes last.
 //!
-//! In the phase `Promoting`, the target moves to the goal and may be read back. In `Completing`, it gets what a follower holds
+//! In the phase `Promoting`, the target moves to the goal and may be read back, and the source may be asked again. Until then the
+//! promotion can be *withdrawn*, and the target goes on following. In `Completing`, it gets what a follower holds
 //! back, such as expiry and accounts. Documents may then expire, so a repeated promotion neither moves nor verifies it again.
 
-use bson::doc;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use headwater_model::Ts;
+use headwater_model::readable::some_of;
 use headwater_point::naming::{Item, Kind};
 use headwater_point::source::PointInTimeCollection;
 use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport, ReadBackVerdict};
@@ -16,12 +18,12 @@ use tokio::time::Instant;
 
 use crate::error::FollowError;
 use crate::follower::Follower;
-use crate::loading;
 use crate::mark::{Mark, Phase};
 use crate::owned::{Owned, State};
-use crate::point::{PREPARE_UNIQUE, Point};
+use crate::point::Point;
 use crate::standby::{Update, Verdict};
 use crate::step::concurrently;
+use crate::{later_writes, loading, withheld};
 
 /// The result of a promotion.
 #[derive(Clone, Debug)]
@@ -36,17 +38,29 @@ pub struct Promoted {
     pub remarks: Vec<String>,
     /// What was read back.
     pub verification: Option<ReadBackReport>,
+    /// Why the promotion was withdrawn.
+    pub withdrawal: Option<String>,
 }
 
+/// The backup after it has caught up with the source, with its newest point in time; or why the source has not confirmed that.
+pub type Confirmation<'a> = BoxFuture<'a, Result<(Subject, Ts), String>>;
+
 impl Follower {
-    /// Brings the target to `goal`, and completes it. The caller records the result, and then removes the mark.
-    pub async fn promote(&mut self, subject: &Subject, goal: Ts, verify: bool) -> Result<Promoted, FollowError> {
+    /// Brings the target to `goal`, and completes it. The caller records the result, and then removes the mark. A
+    /// `confirmation` is awaited at the last moment at which the promotion can be withdrawn.
+    pub async fn promote(
+        &mut self,
+        subject: &Subject,
+        goal: Ts,
+        verify: bool,
+        confirmation: Option<Confirmation<'_>>,
+    ) -> Result<Promoted, FollowError> {
         if self.mark().phase != Phase::Completing {
             self.enter(Phase::Promoting, None).await?;
             // Even a step of no length finds the collections that are missing or condemned.
-            self.step(subject, goal).boxed().await?;
+            self.step(subject, goal, None).boxed().await?;
             while self.at() != Some(goal) {
-                self.step(subject, goal).boxed().await?;
+                self.step(subject, goal, None).boxed().await?;
             }
         }
         let point = self.take_point(subject).boxed().await?;
@@ -69,7 +83,13 @@ impl Follower {
                     left_out: self.left_out(),
                     remarks: vec![remark.to_owned()],
                     verification,
+                    withdrawal: None,
                 });
+            }
+            if let Some(confirmation) = confirmation
+                && let Some(reason) = self.objection_of_source(&point, confirmation).boxed().await?
+            {
+                return self.withdraw(reason).await;
             }
             self.enter(Phase::Completing, verification).await?;
         }
@@ -96,6 +116,53 @@ impl Follower {
             left_out,
             remarks,
             verification,
+            withdrawal: None,
+        })
+    }
+
+    /// Why the target at `point` is not the successor of the source.
+    async fn objection_of_source(
+        &self,
+        point: &Point,
+        confirmation: Confirmation<'_>,
+    ) -> Result<Option<String>, FollowError> {
+        self.watcher.doing("asking the source for later writes");
+        let (subject, latest) = match confirmation.await {
+            Ok(confirmed) => confirmed,
+            Err(why) => return Ok(Some(format!("{why}. If the source is gone, add --source-lost"))),
+        };
+
+        let at = point.position.ts;
+        let mut end = self.points(&subject).towards(Some(point), latest).boxed().await?;
+        while end.position.ts < latest {
+            end = self.points(&subject).towards(Some(&end), latest).boxed().await?;
+        }
+        if point.position.is_of_other_incarnation(&end.position) {
+            return Ok(Some(format!(
+                "the source was resynced after {at}. Run the same command again"
+            )));
+        }
+
+        let written = later_writes::between(&subject, point, &end).await?;
+        Ok((!written.is_empty()).then(|| {
+            format!(
+                "the source has taken writes after {at}, in {}. Stop the applications, and run the same command again. To \
+                 promote without those writes, name the point in time with `--at {at}`",
+                some_of(written.iter(), written.len())
+            )
+        }))
+    }
+
+    /// Ends a promotion that has not begun to complete the target, which can then follow again.
+    pub async fn withdraw(&mut self, reason: String) -> Result<Promoted, FollowError> {
+        self.enter(Phase::Following, None).await?;
+        Ok(Promoted {
+            at: self.at().unwrap_or_default(),
+            is_promoted: false,
+            left_out: self.left_out(),
+            remarks: Vec::new(),
+            verification: None,
+            withdrawal: Some(reason),
         })
     }
 
@@ -192,11 +259,17 @@ impl Follower {
             let Some(entry) = self.ledger.owned.get(&item.to) else {
                 continue;
             };
+            let mut entry = entry.clone();
             if entry.is_current() {
-                self.target.bind(entry);
+                self.target.bind(&entry);
                 index_changes.push(self.restore_index_options(item).boxed());
+                // An index may have differed only by what was withheld, so the loader judges each again.
+                let indexes = item.data.iter().flat_map(|data| data.indexes.iter());
+                for index in indexes.filter_map(|index| index.get_str("name").ok()) {
+                    entry.forget_omission_of(index);
+                }
             }
-            owned.push(entry.clone());
+            owned.push(entry);
         }
         concurrently(index_changes).await?;
 
@@ -211,14 +284,11 @@ impl Follower {
     /// Gives indexes their expiry and `prepareUnique`. One that cannot change in place is dropped, so that the loader builds it.
     async fn restore_index_options(&self, item: &Item) -> Result<(), FollowError> {
         for index in self.target.plan_of(item).indexes {
-            for option in ["expireAfterSeconds", PREPARE_UNIQUE] {
-                let Some((name, value)) = index.get("name").zip(index.get(option)) else {
-                    continue;
-                };
-                let change = doc! { "index": { "name": name, option: value } };
+            for change in Vec::from_iter(withheld::index_changes(&index)) {
                 // The index of a series also stores its definition as the user wrote it, which `collMod` leaves behind.
                 if item.kind == Kind::TimeSeries || self.target.modify(&item.to, change).await? != Verdict::Accepted {
-                    self.target.drop_index(&item.to, name.clone()).await?;
+                    let name = index.get("name").cloned().unwrap_or_default();
+                    self.target.drop_index(&item.to, name).await?;
                 }
             }
         }

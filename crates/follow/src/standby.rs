@@ -208,7 +208,7 @@ impl Standby {
         }
     }
 
-    async fn ledger(&self, mark: Mark) -> Result<Ledger, FollowError> {
+    pub(crate) async fn ledger(&self, mark: Mark) -> Result<Ledger, FollowError> {
         let mut ledger = Ledger {
             mark,
             owned: BTreeMap::new(),

@@ -30,7 +30,9 @@ use crate::mark::Mark;
 use crate::owned::{Form, Owned, State};
 use crate::plan::{self, Action, Changes, Facts, Wanted};
 use crate::point::Point;
+use crate::renames::Escape;
 use crate::standby::{Claimed, Ledger, Update};
+use crate::withheld::{self, Withheld};
 
 /// One attempt at a step.
 pub(crate) struct Step<'a> {
@@ -42,6 +44,8 @@ pub(crate) struct Step<'a> {
     /// See [`Mark::abandoned`].
     pub abandoned: &'a [Point],
     pub to: &'a Point,
+    /// See [`Mark::escapes`].
+    pub escapes: Vec<Escape>,
     pub number: u64,
     /// Whether the mark has this step as open already, so that an earlier attempt may have written a part of it.
     pub is_repeated: bool,
@@ -92,7 +96,8 @@ impl Step<'_> {
         let remarks = loading::load_new(self.target, ledger, self.to, self.watcher)
             .boxed()
             .await?;
-        let owned = self.build_indexes(ledger).await?;
+        let built = self.build_indexes(ledger).await?;
+        let owned = self.with_withheld(ledger, built)?;
 
         let read_at = self.target.cluster_time().await?;
         let mark = Mark {
@@ -100,6 +105,8 @@ impl Step<'_> {
             to: None,
             abandoned: Vec::new(),
             read_at,
+            needs_backup: Some(withheld::needing_backup(&self.to.chosen)),
+            escapes: self.escapes.clone(),
             ..ledger.mark.clone()
         };
         ledger
@@ -193,7 +200,7 @@ impl Step<'_> {
         let drops_any = decisions.iter().any(|decision| decision.action == Action::Drop);
         for Decision { name, action, .. } in &decisions {
             if matches!(action, Action::Load | Action::Reload) && ledger.mark.at.is_some() {
-                self.require_rule(name, ledger).await?;
+                self.try_masks(name).await?;
             }
             if *action == Action::Reload || drops_any && *action == Action::Load {
                 self.require_readable(name).await?;
@@ -202,26 +209,12 @@ impl Step<'_> {
         Ok(decisions)
     }
 
-    /// Fails if a new or renamed collection would escape its rule, or if its masks fail.
-    ///
-    /// The plan has tried the rules only on the collections that the source had then, under the names that they had.
-    async fn require_rule(&self, name: &Namespace, ledger: &Ledger) -> Result<(), FollowError> {
-        let Some((ruled, data)) = self.to.ruled.as_ref().zip(self.data(name)) else {
-            return Ok(());
-        };
-
-        let uuid = Some(data.uuid.to_string());
-        let before = ledger.owned.values().find(|owned| owned.ruled_uuid == uuid);
-        if let Some(before) = before
-            && ruled.is_kept_by_default(data.uuid)
-        {
-            return Err(FollowError::Rejected(format!(
-                "{} was renamed to {}, which no rule matches, so the target would get it unmasked and unfiltered; \
-                 rename it back or drop it at the source",
-                before.from, data.namespace
-            )));
+    /// Fails if the masks of a new collection do. The plan has tried them only on the collections that the source had then.
+    async fn try_masks(&self, name: &Namespace) -> Result<(), FollowError> {
+        if let Some((ruled, data)) = self.to.ruled.as_ref().zip(self.data(name)) {
+            ruled.try_masks(data.uuid).await?;
         }
-        Ok(ruled.try_masks(data.uuid).await?)
+        Ok(())
     }
 
     /// Reads the backup of a collection before the target's copy is dropped, which may have documents that the backup has lost.
@@ -429,6 +422,15 @@ impl Step<'_> {
                 update.forgotten.push(owned.name.clone());
             }
         }
+
+        // An empty database would keep out another one whose name differs only in case.
+        let mut emptied = BTreeSet::from_iter(update.forgotten.iter().map(|name| &name.db));
+        for name in self.to.followed.keys() {
+            emptied.remove(&name.db);
+        }
+        for db in emptied {
+            self.target.drop_database_if_empty(db).await?;
+        }
         ledger.save(self.target, update).await
     }
 
@@ -447,6 +449,27 @@ impl Step<'_> {
             }
         }
         ledger.save(self.target, update).await
+    }
+
+    /// Adds to these new entries of the ledger what a promotion has to switch on.
+    fn with_withheld(&self, ledger: &Ledger, changed: Vec<Owned>) -> Result<Vec<Owned>, FollowError> {
+        let mut changed = BTreeMap::from_iter(changed.into_iter().map(|owned| (owned.name.clone(), owned)));
+        for (name, followed) in &self.to.followed {
+            let complete = followed.complete.as_ref().map(|item| self.target.plan_of(item));
+            let withheld = complete.map(|plan| Withheld::of(&plan)).transpose()?;
+
+            let known = changed.get(name).unwrap_or(&ledger.owned[name]);
+            if known.withheld != withheld {
+                changed.insert(
+                    name.clone(),
+                    Owned {
+                        withheld,
+                        ..known.clone()
+                    },
+                );
+            }
+        }
+        Ok(changed.into_values().collect())
     }
 
     /// Returns the new entries of the collections whose indexes have changed.

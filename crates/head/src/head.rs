@@ -2,6 +2,7 @@
 
 mod count;
 mod coverage;
+mod derived;
 mod doubts;
 mod effects;
 mod fork;
@@ -84,6 +85,10 @@ pub struct Head {
     followed: Option<BTreeSet<DocumentKey>>,
     /// Counts of users' data; see [`Head::live`].
     live: Live,
+    /// See [`Head::is_derived`].
+    derived: BTreeSet<CollectionUuid>,
+    /// See [`Image::notes`].
+    notes: Option<String>,
     /// Which collections users empty on purpose; see [`Head::expect_purges`].
     purges: Option<Purges>,
     /// The memory of all tables together; see [`Head::memtable_bytes`].
@@ -134,6 +139,8 @@ impl Head {
             keep_documents: None,
             followed: None,
             live: Live::default(),
+            derived: BTreeSet::new(),
+            notes: None,
             purges: None,
             memory: 0,
             last_generation: 0,
@@ -171,6 +178,8 @@ impl Head {
         for definition in catalog::read(&head.blocks, image.catalog.as_ref()).await? {
             head.insert(definition);
         }
+        head.derived = image.derived;
+        head.notes = image.notes;
         let open_entries = image::read_entries(&head.blocks, image.open_transactions.as_ref()).await?;
         head.interpreter = Interpreter::resume(head.interpreter.version(), open_entries)?;
 
@@ -235,6 +244,7 @@ impl Head {
         let is_state = collection.namespace().encrypted_owner().is_some();
         collection.is_user_collection()
             && !is_state
+            && !collection.namespace().is_transient()
             && !collection.is_partial
             && !self.purges.as_ref().is_some_and(is_purged)
     }
@@ -242,6 +252,16 @@ impl Head {
     /// Counts of the users' data at the source, without collections that they empty on purpose.
     pub fn live(&self) -> &Live {
         &self.live
+    }
+
+    /// The notes of the image from which the head was opened.
+    pub fn take_notes(&mut self) -> Option<String> {
+        self.notes.take()
+    }
+
+    /// Sets the notes of the next images.
+    pub fn set_notes(&mut self, notes: Option<String>) {
+        self.notes = notes;
     }
 
     /// Whether the source can be read as it was at an earlier cluster time. Servers can from 5.0 on.

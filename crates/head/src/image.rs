@@ -4,10 +4,11 @@
 //! entries of open transactions (numbered from 0, as big-endian keys). All else is in blocks, which are flushed before
 //! the image exists.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId};
+use headwater_model::{CollectionUuid, Incarnation, NamespaceFilter, Optime, ReplicaSetId};
 use headwater_protocol::slices::optime_bson;
 use headwater_store::blocks::Blocks;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,10 @@ pub struct Image {
     pub open_transactions: Option<Root>,
     /// The collections that were backed up at that time.
     pub filter: NamespaceFilter,
+    /// See [`crate::Head::is_derived`].
+    pub derived: BTreeSet<CollectionUuid>,
+    /// What the watch for losses remembers of the entries up to here. No restore reads it, and releases before 0.6.0 ignore it.
+    pub notes: Option<String>,
 }
 
 /// Counts of an image's content. A collection of several layers adds its running count. Before feature level 3 images had
@@ -84,6 +89,10 @@ struct StoredImage {
     open_transactions: Option<StoredRoot>,
     #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
     filter: NamespaceFilter,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    derived: BTreeSet<CollectionUuid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    notes: Option<String>,
 }
 
 impl Image {
@@ -103,6 +112,8 @@ impl Image {
             catalog: self.catalog.as_ref().map(StoredRoot::from),
             open_transactions: self.open_transactions.as_ref().map(StoredRoot::from),
             filter: self.filter.clone(),
+            derived: self.derived.clone(),
+            notes: self.notes.clone(),
         };
         bson::serialize_to_vec(&stored).map_err(|error| HeadError::Image(error.to_string()))
     }
@@ -135,6 +146,8 @@ impl Image {
             catalog: root(stored.catalog)?,
             open_transactions: root(stored.open_transactions)?,
             filter: stored.filter,
+            derived: stored.derived,
+            notes: stored.notes,
         })
     }
 }
@@ -240,6 +253,8 @@ mod tests {
             }),
             open_transactions: None,
             filter: Default::default(),
+            derived: BTreeSet::new(),
+            notes: None,
         }
     }
 

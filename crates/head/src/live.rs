@@ -26,7 +26,8 @@ pub struct Live {
 pub type Counts = [i64; 3];
 
 impl Live {
-    pub(crate) fn counts(&self) -> Counts {
+    /// The three numbers.
+    pub fn counts(&self) -> Counts {
         [
             self.documents as i64,
             self.collections as i64,

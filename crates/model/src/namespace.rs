@@ -55,6 +55,26 @@ impl Namespace {
         self.db.starts_with(INTERNAL_PREFIX)
     }
 
+    /// Whether a collection is filled under this name and then renamed. Its final name is not known yet.
+    pub fn is_transient(&self) -> bool {
+        let prefixes = ["system.resharding.", "system.buckets.resharding.", "headwater-restore."];
+        let is_conversion = self.coll.starts_with("tmp") && self.coll.contains(".convertToCapped.");
+        is_conversion
+            || self.is_copy_of_rename()
+            || self.is_unfinished_output()
+            || prefixes.iter().any(|prefix| self.coll.starts_with(prefix))
+    }
+
+    /// Whether it is the copy that a rename into another database fills.
+    pub fn is_copy_of_rename(&self) -> bool {
+        self.coll.starts_with("tmp") && self.coll.ends_with(".renameCollection")
+    }
+
+    /// Whether it is the collection that an `$out` fills.
+    pub fn is_unfinished_output(&self) -> bool {
+        self.coll.starts_with("tmp.agg_out.") || self.coll.starts_with("system.buckets.tmp.agg_out.")
+    }
+
     /// Whether it is the collection in which mongot stores the definitions of search and vector indexes.
     pub fn is_search_catalog(&self) -> bool {
         self.db == SEARCH_DATABASE && self.coll == "indexCatalog"

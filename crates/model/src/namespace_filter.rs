@@ -65,7 +65,7 @@ impl NamespaceFilter {
         }
 
         let included = |test: &dyn Fn(&Pattern) -> bool| self.include.is_empty() || self.include.iter().any(test);
-        if is_transient(&name.coll) {
+        if name.is_transient() {
             // The final name is unknown, so the collection is included only if every name in its database is.
             return included(&|pattern| pattern.covers(&name.db))
                 && !self.exclude.iter().any(|pattern| pattern.reaches_into(&name.db));
@@ -86,24 +86,10 @@ impl NamespaceFilter {
     pub fn leaving(&self, next: &NamespaceFilter, names: &[Namespace]) -> BTreeSet<String> {
         let permanent = names
             .iter()
-            .filter(|name| name.is_backed_up() && name.db != "config" && !is_transient(&name.coll));
+            .filter(|name| name.is_backed_up() && name.db != "config" && !name.is_transient());
         let leaving = permanent.filter(|name| self.includes(name) && !next.includes(name));
         leaving.map(|name| name.as_users_see().to_string()).collect()
     }
-}
-
-/// Whether a collection is filled under this name and then renamed. Its final name is not known yet, and may be an excluded one.
-fn is_transient(coll: &str) -> bool {
-    let prefixes = [
-        "tmp.agg_out.",
-        "system.buckets.tmp.agg_out.",
-        "system.resharding.",
-        "system.buckets.resharding.",
-        "headwater-restore.",
-    ];
-    let is_temporary_copy =
-        coll.starts_with("tmp") && (coll.ends_with(".renameCollection") || coll.contains(".convertToCapped."));
-    is_temporary_copy || prefixes.iter().any(|prefix| coll.starts_with(prefix))
 }
 
 impl fmt::Display for NamespaceFilter {

@@ -72,6 +72,8 @@ pub enum PeerRequest {
     GroomDecision(ReplicaSetId),
     /// To the owner: how far the backup is, and whether it goes on. Answered with [`headwater_backup::replica_set::progress::BackupPosition`].
     Standing(ReplicaSetId),
+    /// To the owner of a shard: its [`headwater_backup::loss::shards::History`], if its head is open.
+    CountHistory(ReplicaSetId),
     /// To the owner: wait until the backup has every confirmed write, and this position. Answered with
     /// [`headwater_backup::replica_set::catch_up::CaughtUp`].
     CatchUp(ReplicaSetId, Ts, Patience),

@@ -218,6 +218,12 @@ pub struct ReplicaSetStatus {
     /// How far the clocks of the source and of the agent are ahead of the daemon's clock; `null` until an agent has reported.
     #[serde(default)]
     pub clocks: Option<ClocksView>,
+    /// What the source's clock shows now, in milliseconds since 1970; missing until an agent has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_time_ms: Option<i64>,
+    /// The newest applied entry in which a user has changed data; missing if none is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<Position>,
     /// Fields of the last day's `collMod` entries that this release does not know, and ignores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown_options: Vec<String>,

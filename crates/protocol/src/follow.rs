@@ -73,6 +73,9 @@ pub struct FollowerView {
     pub held_up_by: Option<String>,
     /// The loss at the source that it does not pass without a user. It has passed it already if `at` is later than `before`.
     pub loss: Option<EarlierLoss>,
+    /// Whether it has stopped since its promotion was withdrawn. If it is resumed, it goes on following.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withdrawn: bool,
 }
 
 /// A follower's target that is to become an ordinary database.

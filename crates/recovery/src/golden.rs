@@ -83,6 +83,7 @@ fn sample() -> Catalog {
                     members: Vec::new(),
                     head_stops: Vec::new(),
                     clock_steps: Vec::new(),
+                    predecessor: None,
                     source_id: None,
                     window_images: Vec::new(),
                 },

@@ -490,6 +490,7 @@ fn record_by_evidence(found_set: &FoundReplicaSet) -> ReplicaSet {
         members: Vec::new(),
         head_stops: Vec::new(),
         clock_steps: Vec::new(),
+        predecessor: None,
         source_id: None,
         window_images: Vec::new(),
     }

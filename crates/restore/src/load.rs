@@ -114,6 +114,10 @@ pub struct Settings {
     pub reads_back: bool,
     /// `host:port` of the source's members. A target among them is rejected; empty to allow it.
     pub source_hosts: Vec<String>,
+    /// Whether accounts that the target has get the passwords and roles of the backup. Otherwise they stay as they are.
+    pub replaces_accounts: bool,
+    /// Whether the user cannot start again with other options, as with a follower. Errors then advise none.
+    pub has_fixed_options: bool,
 }
 
 impl Settings {
@@ -129,6 +133,8 @@ impl Settings {
             keep_uuids: false,
             leaves_out: true,
             reads_back: false,
+            replaces_accounts: false,
+            has_fixed_options: false,
             source_version,
             source_hosts: Vec::new(),
         }

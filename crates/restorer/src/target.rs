@@ -75,7 +75,8 @@ impl RestoreContents {
             .await
             .map_err(|error| request_error(&error))?
             .on(host);
-        let settings = load_settings(request, &self.version, level);
+        let mut settings = load_settings(request, &self.version, level);
+        settings.has_fixed_options = request.follow.is_some();
         let prediction = predict_errors(&*self.source, &self.chosen, &target, &settings).await;
         let prediction = match prediction {
             // The target may still be starting.
@@ -86,7 +87,9 @@ impl RestoreContents {
             Err(error) => {
                 let mut rejection = request_error(&error);
                 let asks_for_more = request.with_users || request.all_users || request.with_settings;
-                if asks_for_more && matches!(error, LoadError::Exists { .. }) {
+                if request.follow.is_some() {
+                    rejection.message = error.for_follower();
+                } else if asks_for_more && matches!(error, LoadError::Exists { .. }) {
                     rejection.message += ". To add only the accounts or settings, pass --skip-collections";
                 }
                 return Err(losses::prepend_losses(&view.after_losses, rejection));

@@ -35,6 +35,8 @@ pub struct StandbyOracle {
     reached: BTreeSet<Ts>,
     /// The point in time that it must have now; `None` within a step.
     pub resting_at: Option<Ts>,
+    /// The entry that has completed a loss which nobody accepts.
+    pub unaccepted_loss: Option<Ts>,
 }
 
 impl StandbyOracle {
@@ -46,6 +48,12 @@ impl StandbyOracle {
 
         if let Some(mark) = mark(state) {
             let at = mark.get_timestamp("at").ok().map(Ts::from);
+            let to = mark.get_timestamp("to").ok().map(Ts::from);
+            if let Some(loss) = self.unaccepted_loss.filter(|loss| at.max(to) >= Some(*loss)) {
+                return Err(WrongStandby(format!(
+                    "it has passed the loss at {loss}, which nobody has accepted"
+                )));
+            }
             self.resting_at = at.filter(|_| !mark.contains_key("to"));
         }
         let Some(at) = self.resting_at else { return Ok(()) };

@@ -82,6 +82,10 @@ impl Collections {
             "create" if exists => Err(NAMESPACE_EXISTS),
             "create" | "collMod" => Ok(self.writable(&name)?.set_options(command)),
             "drop" => self.0.remove(&name).map(|_| doc! {}).ok_or(NAMESPACE_NOT_FOUND),
+            "dropDatabase" => {
+                self.0.retain(|name, _| name.db != db);
+                Ok(doc! {})
+            }
             "createIndexes" => self.writable(&name)?.create_indexes(command),
             "dropIndexes" => self.writable(&name)?.drop_indexes(command),
             "insert" => Ok(self.writable(&name)?.insert(command)),

@@ -18,12 +18,13 @@ const WRITE_CONFLICT: Failure = (112, "WriteConflict");
 const NO_SUCH_TRANSACTION: Failure = (251, "NoSuchTransaction");
 /// MongoDB's default of `transactionLifetimeLimitSeconds`.
 const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
-const WRITES: [&str; 8] = [
+const WRITES: [&str; 9] = [
     "insert",
     "update",
     "delete",
     "create",
     "drop",
+    "dropDatabase",
     "collMod",
     "createIndexes",
     "dropIndexes",

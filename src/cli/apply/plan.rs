@@ -11,6 +11,7 @@ use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use serde::Serialize;
 
 use super::file::Wanted;
+use crate::cli::follower;
 use crate::cli::weakening;
 
 /// What the daemons report about an existing deployment.
@@ -212,7 +213,16 @@ fn weakenings(wanted: &Wanted, current: &Current, new_source: bool) -> Vec<Strin
         weakening::of_filter(name, &current.deployment.filter, filter),
         new_source.then(|| weakening::of_new_source(name)),
     ];
-    found.into_iter().flatten().collect()
+    let mut found = Vec::from_iter(found.into_iter().flatten());
+
+    let followers = &current.deployment.followers;
+    if new_source {
+        found.extend(follower::consequences(followers, follower::GETS_NEW_SOURCE));
+    }
+    if *filter != current.deployment.filter {
+        found.extend(follower::consequences(followers, follower::GETS_NEW_FILTER));
+    }
+    found
 }
 
 fn notes(current: &Current, new_source: bool) -> Vec<String> {

@@ -12,9 +12,10 @@ use serde_json::json;
 use super::answer::Answer;
 use super::listing::{Listing, with_documents};
 use super::{Limits, printable};
+use crate::at::Typed;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
-use crate::cli::{complete, snapshot_id, typed, uri};
+use crate::cli::{complete, typed, typed_time, uri};
 use crate::output::{Format, print, table};
 
 /// `diff` has its own variable. With `HEADWATER_TARGET_URI`, it could take the target of a restore for the live database.
@@ -35,7 +36,7 @@ pub struct Diff {
     source: Option<Named>,
     /// First point in time, as for `headwater restore`
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    from: At,
+    from: Typed,
     /// Second point in time, or "source" to read the live database
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = second, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
@@ -59,7 +60,7 @@ pub struct Diff {
 /// The second side of a comparison.
 #[derive(Clone, Debug)]
 enum Second {
-    PointInTime(At),
+    PointInTime(Typed),
     Source,
 }
 
@@ -77,7 +78,7 @@ impl Diff {
         let source = Named::or_only(client, self.source).await?;
         let (to, to_source) = match self.to {
             Second::PointInTime(at) => (at, false),
-            Second::Source => (At::Latest, true),
+            Second::Source => (At::Latest.into(), true),
         };
         let mut given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
         if given.is_none() && to_source {
@@ -86,8 +87,8 @@ impl Diff {
 
         let request = DiffRequest {
             namespaces: self.ns,
-            from: snapshot_id::of_point_in_time(client, &source.deployment, self.from).await?,
-            to: snapshot_id::of_point_in_time(client, &source.deployment, to).await?,
+            from: typed_time::resolve(client, &source.deployment, self.from).await?,
+            to: typed_time::resolve(client, &source.deployment, to).await?,
             to_source,
             uri: given.map(|uri| URI.with_password(uri)).transpose()?,
             show: self.show,

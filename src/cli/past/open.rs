@@ -17,7 +17,7 @@ use headwater_config::quantity;
 use headwater_host::real::{TlsAcceptor, read_text};
 use headwater_host::{Host, errln};
 use headwater_model::{DeploymentName, readable};
-use headwater_protocol::admin::{At, Position};
+use headwater_protocol::admin::Position;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::needs::{Needs, Request};
 use headwater_protocol::past::DefinitionsRequest;
@@ -29,10 +29,11 @@ use tokio::net::TcpListener;
 use zeroize::Zeroizing;
 
 use super::{Limits, printable};
+use crate::at::Typed;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::{pattern, point_in_time};
-use crate::cli::{complete, snapshot_id};
+use crate::cli::{complete, typed_time};
 use crate::output::advice::Invocation;
 use crate::output::{self, Format, print};
 use crate::restore_point::position;
@@ -54,7 +55,7 @@ pub struct Open {
     /// Point in time, as for `headwater restore`
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
-    at: At,
+    at: Typed,
     /// Address to listen on; a non-loopback address requires a password and TLS [default: 127.0.0.1:27100, or a free
     /// port]
     #[arg(long, value_name = "ADDR")]
@@ -119,7 +120,7 @@ impl Open {
 
         let source = Named::or_only(client, self.source.clone()).await?;
         let opened = DefinitionsRequest {
-            at: snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?,
+            at: typed_time::resolve(client, &source.deployment, self.at.clone()).await?,
             sizes: false,
             options: self.limits.options(&source),
         };

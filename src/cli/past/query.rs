@@ -4,17 +4,17 @@ use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_protocol::admin::At;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use serde_json::json;
 
 use super::answer::Answer;
 use super::listing::Listing;
 use super::{Limits, columns, printable};
+use crate::at::Typed;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::point_in_time;
-use crate::cli::{complete, snapshot_id};
+use crate::cli::{complete, typed_time};
 use crate::output::{Format, fit_to_width, print, terminal};
 
 /// Documents in a table without `--limit`: about a screen.
@@ -44,7 +44,7 @@ pub struct Query {
     /// Point in time, as for `headwater restore`
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
-    at: At,
+    at: Typed,
     /// Filter, as in mongosh
     #[arg(long, value_name = "DOCUMENT")]
     filter: Option<String>,
@@ -93,7 +93,7 @@ impl Query {
         let default_limit = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
         let request = QueryRequest {
             namespace: self.namespace,
-            at: snapshot_id::of_point_in_time(client, &source.deployment, self.at).await?,
+            at: typed_time::resolve(client, &source.deployment, self.at).await?,
             filter: self.filter,
             projection: self.projection,
             sort: self.sort,

@@ -14,10 +14,11 @@ use serde::Serialize;
 
 use super::answer::{Answer, Facts};
 use super::writing::{WriteOptions, is_rehearsal, undo_command};
-use super::{Limits, printable, quoted, resolve_snapshot_id};
+use super::{Limits, printable, quoted, resolve_time};
+use crate::at::Typed;
 use crate::cli::deployment_name::{self, Named};
 use crate::cli::restore::point_in_time;
-use crate::cli::{complete, snapshot_id};
+use crate::cli::{complete, typed_time};
 use crate::confirm;
 use crate::output::{Format, advice, pairs};
 
@@ -40,13 +41,13 @@ pub struct Rewind {
     /// Point in time to return to, as for `headwater restore`
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(alias = "to")]
-    at: At,
+    at: Typed,
     /// Rewind only documents that were deleted, updated or inserted since then [default: all three]
     #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
     only: Vec<Only>,
     /// Skip documents that changed after this point in time, usually the end of the mistake
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    keep_newer: Option<At>,
+    keep_newer: Option<Typed>,
     #[command(flatten)]
     writing: WriteOptions,
     #[command(flatten)]
@@ -116,11 +117,11 @@ impl Rewind {
         };
         Ok(RewindRequest {
             namespace: self.ns.clone(),
-            to: snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?,
+            to: typed_time::resolve(client, &source.deployment, self.at.clone()).await?,
             uri: self.writing.uri()?,
             allow_other_server: self.writing.allow_other_server,
             only: self.only.iter().map(operation).collect(),
-            keep_newer: resolve_snapshot_id(client, source, self.keep_newer.clone()).await?,
+            keep_newer: resolve_time(client, source, self.keep_newer.clone()).await?,
             dry_run: true,
             options: self.limits.options(source),
         })

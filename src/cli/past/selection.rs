@@ -10,7 +10,8 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use super::changes::operation_name;
-use super::{quoted, resolve_snapshot_id};
+use super::{quoted, resolve_time};
+use crate::at::Typed;
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
@@ -34,10 +35,10 @@ pub(super) struct SelectionOptions {
     op: Vec<Operation>,
     /// Only changes after this point in time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    since: Option<At>,
+    since: Option<Typed>,
     /// Only changes up to this point in time [default: latest]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    until: Option<At>,
+    until: Option<Typed>,
     /// Only changes of documents that match this filter before or afterwards
     #[arg(long, value_name = "DOCUMENT")]
     filter: Option<String>,
@@ -81,8 +82,8 @@ impl SelectionOptions {
         Ok(Selection {
             namespaces: self.ns,
             operations: self.op,
-            since: resolve_snapshot_id(client, source, self.since).await?,
-            until: resolve_snapshot_id(client, source, self.until).await?,
+            since: resolve_time(client, source, self.since).await?,
+            until: resolve_time(client, source, self.until).await?,
             fields: self.fields,
             session: self.session,
             transaction: self.transaction,

@@ -3,7 +3,6 @@
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
-use headwater_protocol::admin::At;
 use headwater_protocol::past::{DocumentVersion, PastLine, VersionsRequest};
 use serde_json::json;
 
@@ -11,7 +10,8 @@ use super::answer::Answer;
 use super::changes::operation_name;
 use super::listing::{Listing, with_documents};
 use super::query::shortened;
-use super::{Limits, columns, printable, resolve_snapshot_id};
+use super::{Limits, columns, printable, resolve_time};
+use crate::at::Typed;
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
@@ -38,10 +38,10 @@ pub struct Versions {
     id: String,
     /// Start of the search; all later oplog is read [default: the oldest snapshot]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    since: Option<At>,
+    since: Option<Typed>,
     /// End of the search [default: latest]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    until: Option<At>,
+    until: Option<Typed>,
     #[command(flatten)]
     limits: Limits,
 }
@@ -53,8 +53,8 @@ impl Versions {
         let request = VersionsRequest {
             namespace: self.namespace,
             id: self.id,
-            since: resolve_snapshot_id(client, &source, self.since).await?,
-            until: resolve_snapshot_id(client, &source, self.until).await?,
+            since: resolve_time(client, &source, self.since).await?,
+            until: resolve_time(client, &source, self.until).await?,
             options: self.limits.options(&source),
         };
 

@@ -12,23 +12,26 @@ use jiff::{SignedDuration, Zoned};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::at::Typed;
 use crate::cli::past::quoted;
 
 /// A point in time as it was typed.
 #[derive(Clone, Debug)]
 pub struct TypedAt {
     pub at: At,
+    /// See [`Typed::is_ago`].
+    pub is_ago: bool,
     /// Whether the text means the same whenever it is read.
     pub is_fixed: bool,
 }
 
 impl TypedAt {
     pub fn parse(text: &str, now: &Zoned) -> Result<TypedAt, String> {
-        let at = crate::at::parse(text, now)?;
+        let Typed { at, is_ago } = Typed::parse(text, now)?;
         // A text that is relative, or lacks its date or year, means something else more than a year later.
         let later = now.saturating_add(SignedDuration::from_hours(400 * 24));
         let is_fixed = at != At::Latest && crate::at::parse(text, &later).is_ok_and(|then| then == at);
-        Ok(TypedAt { at, is_fixed })
+        Ok(TypedAt { at, is_ago, is_fixed })
     }
 
     /// Rejects a point in time that members, or attempts, would each understand differently.

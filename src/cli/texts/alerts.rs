@@ -40,6 +40,7 @@ fn state() -> State {
                 reason: "REASON".into(),
                 placed_ms: NOW_MS,
                 released_ms: None,
+                extent: None,
             },
         },
     ];

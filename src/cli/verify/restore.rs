@@ -41,7 +41,7 @@ impl VerifyRestore {
         let at = at.as_deref().map(restore::point_in_time).transpose();
         let at = at.map_err(|error| CommandError::new(Exit::Usage, error))?;
         let name = Named::or_only(client, name).await?;
-        let at = past::resolve_snapshot_id(client, &name, at).await?;
+        let at = past::resolve_time(client, &name, at).await?;
 
         let path = format!("/api/v1/deployments/{}/proof", name.deployment);
         let mut started: Vec<CheckView> = Vec::new();

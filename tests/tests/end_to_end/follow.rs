@@ -2,8 +2,10 @@
 
 mod costs;
 mod gaps;
+mod losses;
 mod obstacles;
 mod operating;
+mod promotions;
 mod random;
 mod safety;
 mod setup;

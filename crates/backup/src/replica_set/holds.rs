@@ -2,55 +2,94 @@
 
 use std::collections::BTreeSet;
 
-use headwater_cluster::{Command, Hold, HoldCause, State, holds};
-use headwater_model::{Namespace, Ts};
+use headwater_cluster::{Command, Extent, Hold, HoldCause, State, Witness, holds};
+use headwater_model::{DeploymentName, Feature, Namespace, Ts};
+use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
 use headwater_point::naming::Pattern;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use serde::{Deserialize, Serialize};
 
+use crate::loss::Loss;
 use crate::replica_set::ReplicaSetContext;
 
-impl ReplicaSetContext {
-    /// Places a hold, so that everything up to a point in time can still be restored in spite of what happened after it.
-    /// Fails only if a retry may help.
-    pub async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), RequestError> {
-        let name = self.id.deployment();
-        let state = self.state()?;
-        let is_one_of_several = state.sets_of(name).count() > 1;
-        let hold = Hold {
-            at,
-            window_hours: 0,
-            cause,
-            reason: if is_one_of_several {
-                format!("{}: {reason}", self.id.set())
-            } else {
-                reason.to_owned()
-            },
-            placed_ms: self.ctx.host.clock.now_ms(),
-            released_ms: None,
-        };
+/// Something that users must know of, with the last point in time before it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// The last point in time before it.
+    pub before: Ts,
+    /// Its kind.
+    pub cause: HoldCause,
+    /// What happened, for users.
+    pub reason: String,
+    /// See [`Hold::extent`].
+    pub extent: Option<Extent>,
+}
 
-        let command = Command::PlaceHold {
-            name: name.clone(),
-            hold,
-        };
-        match submit(&self.ctx.control, command).await {
-            Err(error) if error.kind == RequestErrorKind::Unavailable => Err(error),
-            Err(error) => {
-                tracing::warn!(set = %self.id, "{reason}, and no hold could be placed: {}", error.message);
-                Ok(())
-            }
-            Ok(_) => Ok(()),
+impl Event {
+    /// An event that no counts have shown.
+    pub fn new(before: Ts, cause: HoldCause, reason: String) -> Event {
+        Event {
+            before,
+            cause,
+            reason,
+            extent: None,
         }
     }
 
-    /// The last point in time before a loss that a hold already covers and that may still go on at `at`.
-    pub(crate) fn known_loss(&self, at: Ts) -> Option<Ts> {
-        let state = self.state().ok()?;
-        let holds = &state.holds.get(self.id.deployment())?.all;
-        let losses = holds.values().filter(|hold| hold.cause == HoldCause::Loss);
-        let is_near = |known: &Ts| *known <= at && at.seconds() - known.seconds() <= self.ctx.tuning.loss.within_s;
-        losses.map(|hold| hold.at).filter(is_near).max()
+    /// A loss in the counts of `witness`.
+    pub fn of_loss(Loss { before, until, reason }: Loss, witness: Witness) -> Event {
+        Event {
+            extent: Some(Extent { until, witness }),
+            ..Event::new(before, HoldCause::Loss, reason)
+        }
+    }
+
+    /// Places its hold, so that everything up to `before` can still be restored in spite of what happened after it.
+    pub async fn record(&self, ctx: &NodeContext, name: &DeploymentName) -> Result<(), RequestError> {
+        let has_extents = ctx.control.state().has(Feature::LossExtents);
+        let hold = Hold {
+            at: self.before,
+            window_hours: 0,
+            cause: self.cause,
+            reason: self.reason.clone(),
+            placed_ms: ctx.now_ms(),
+            released_ms: None,
+            extent: if has_extents { self.extent.clone() } else { None },
+        };
+
+        let name = name.clone();
+        submit(&ctx.control, Command::PlaceHold { name, hold }).await.map(drop)
+    }
+}
+
+impl ReplicaSetContext {
+    /// Records an event of this replica set. Fails only if a retry may help.
+    pub async fn place_hold(&self, event: &Event) -> Result<(), RequestError> {
+        let name = self.id.deployment();
+        let mut event = event.clone();
+        if self.state()?.sets_of(name).count() > 1 {
+            event.reason = format!("{}: {}", self.id.set(), event.reason);
+        }
+
+        let reason = &event.reason;
+        match event.record(&self.ctx, name).await {
+            Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
+            Err(error) => tracing::warn!(set = %self.id, "{reason}, and no hold could be placed: {}", error.message),
+            Ok(()) if event.extent.is_some() => tracing::warn!(before = %event.before, "{reason}"),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Whether a release before 0.6.0 has recorded a loss that may still go on at `at`.
+    pub(crate) fn has_loss_of_older_release(&self, at: Ts) -> bool {
+        let state = self.ctx.control.state();
+        let holds = state.holds.get(self.id.deployment());
+        let mut all = holds.into_iter().flat_map(|holds| holds.all.values());
+
+        let is_near = |known: Ts| known < at && at.seconds() - known.seconds() <= self.ctx.tuning.loss.within_s;
+        all.any(|hold| hold.cause == HoldCause::Loss && hold.extent.is_none() && is_near(hold.at))
     }
 
     /// Where to begin the search for the deployment's oldest open loss. Losses before `from` are ignored.

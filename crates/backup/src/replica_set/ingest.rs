@@ -315,6 +315,8 @@ impl ReplicaSetContext {
             source_newest: request.source_newest,
             gap_since: None,
             clocks,
+            source_time_ms: (request.clock_ms.zip(request.source_ahead_ms))
+                .map(|(agent_ms, ahead_ms)| agent_ms + ahead_ms),
             scan: request.scan,
             fault: request.fault,
             shard: self.live_status.last_report().shard,

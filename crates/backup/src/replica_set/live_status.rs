@@ -13,6 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::loss::shards::History;
+
 /// The last report of an agent about a replica set.
 #[derive(Clone, Debug, Default)]
 pub struct AgentReport {
@@ -30,6 +32,8 @@ pub struct AgentReport {
     pub source_heard: Option<Instant>,
     /// How the clocks of the source and the agent differ from this node's.
     pub clocks: Option<ClocksView>,
+    /// What the source's clock showed when the report was made, in milliseconds since 1970.
+    pub source_time_ms: Option<i64>,
     /// The progress of the scan.
     pub scan: Option<ScanProgress>,
     /// What keeps the agent from streaming.
@@ -109,6 +113,9 @@ struct Inner {
     restarted: Option<Instant>,
     applied: Option<(Incarnation, Optime)>,
     watched: Option<(Incarnation, Optime)>,
+    /// The counts of a shard up to `watched`.
+    history: Option<History>,
+    last_write: Option<(Incarnation, Ts)>,
     /// When something last waited for an oplog entry.
     entries_awaited: Option<Instant>,
     memtable_bytes: usize,
@@ -258,8 +265,33 @@ impl LiveStatus {
     }
 
     /// Records that every loss that shows up to this position has its hold.
-    pub fn set_watched(&self, incarnation: Incarnation, until: Optime) {
-        self.lock().watched = Some((incarnation, until));
+    pub fn set_watched(&self, incarnation: Incarnation, until: Optime, history: Option<History>) {
+        let mut inner = self.lock();
+        inner.watched = Some((incarnation, until));
+        inner.history = history;
+    }
+
+    /// Records the last applied entry in which a user has changed data.
+    pub fn set_last_write(&self, incarnation: Incarnation, at: Option<Ts>) {
+        self.lock().last_write = at.map(|at| (incarnation, at));
+    }
+
+    /// The last applied entry of this incarnation in which a user has changed data.
+    pub fn last_write(&self, incarnation: Incarnation) -> Option<Ts> {
+        let (written_in, at) = self.lock().last_write?;
+        (written_in == incarnation).then_some(at)
+    }
+
+    /// What the source's clock shows now, in milliseconds since 1970; `None` until an agent has reported it. Every span back from
+    /// the present begins here. It counts the running time since that report, so no clock of a daemon can shift it.
+    pub fn source_time_ms(&self) -> Option<i64> {
+        let report = &self.lock().report;
+        Some(report.source_time_ms? + report.received?.elapsed().as_millis() as i64)
+    }
+
+    /// The counts of a shard, as far as this incarnation has been watched for losses.
+    pub fn history(&self, incarnation: Incarnation) -> Option<History> {
+        self.watched(incarnation).and_then(|_| self.lock().history.clone())
     }
 
     /// How far this incarnation has been watched for losses.

@@ -1,6 +1,6 @@
 //! How far the backup of a replica set is.
 
-use headwater_model::Optime;
+use headwater_model::{Optime, Ts};
 use headwater_protocol::error::RequestError;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ pub struct BackupPosition {
     /// How far the head has looked for losses, and recorded them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watched: Option<Optime>,
+    /// The last applied entry in which a user has changed data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<Ts>,
 }
 
 impl ReplicaSetContext {
@@ -26,6 +29,7 @@ impl ReplicaSetContext {
             tip: self.tip(record.incarnation).await?,
             is_streamed: self.live_status.last_report().is_streamed(),
             watched: self.live_status.watched(record.incarnation),
+            last_write: self.live_status.last_write(record.incarnation),
         })
     }
 }

@@ -11,6 +11,7 @@ use headwater_node::submit::submit;
 use headwater_protocol::error::RequestError;
 
 use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::holds::Event;
 
 /// How long a report waits for the control state to take what it says of the source.
 const RECORDED_WITHIN: Duration = Duration::from_secs(1);
@@ -42,7 +43,8 @@ impl ReplicaSetContext {
         if record.phase == Phase::Complete
             && let Some(tip) = self.tip(record.incarnation).await?
         {
-            self.place_hold(tip.ts, HoldCause::NewIncarnation, reason).await?;
+            let event = Event::new(tip.ts, HoldCause::NewIncarnation, reason.to_owned());
+            self.place_hold(&event).await?;
         }
         self.start_incarnation(record.incarnation).await
     }

@@ -15,6 +15,7 @@ use headwater_oplog::entry::{Entry, Op};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_point::expiry::Expiry;
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A read can cost a request to the store, so deletions are sampled: after one read, the next `documents / SAMPLES` get its
 /// result. `documents` is the number in the whole head, against which a loss is measured.
@@ -22,10 +23,16 @@ const SAMPLES: u64 = 200;
 /// The server looks for expired documents once a minute.
 const OVERDUE_SECONDS: i64 = 120;
 
+/// An image keeps the counters of so many collections. The watch of any other begins again with its head.
+const STORED_MAX: usize = 128;
+
 /// A collection whose documents expire.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Expiring {
+    #[serde(skip)]
     expiry: Expiry,
+    /// The second in which the watch began, if the collection had its rule by then.
+    began_s: i64,
     /// The documents that it had when the watch began, less the deletions since.
     older_than_watch: u64,
     /// The documents that it had when its rule last changed, less the deletions since.
@@ -41,45 +48,54 @@ struct Expiring {
 }
 
 /// Follows the rules of expiry of a head.
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct ExpiryWatch {
+    #[serde(serialize_with = "first_ones")]
     collections: BTreeMap<CollectionUuid, Expiring>,
-    /// The collection whose definition the last entry may have changed.
+    /// The collection whose definition the present entry may change.
+    #[serde(skip)]
     redefined: Option<CollectionUuid>,
-    /// The position at which the watch began, in seconds.
-    began_s: i64,
     /// An update that makes a document due within this time is the cause of its deletion.
     soon_s: i64,
 }
 
-fn expiry_of(collection: &Collection) -> Expiry {
+fn first_ones<S: Serializer>(all: &BTreeMap<CollectionUuid, Expiring>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(all.iter().take(STORED_MAX))
+}
+
+pub(super) fn expiry_of(collection: &Collection) -> Expiry {
     Expiry::of(collection.options(), collection.indexes())
 }
 
 impl ExpiryWatch {
-    pub fn new(head: &Head, soon_s: u32) -> ExpiryWatch {
-        let all = head.collections().map(|collection| {
-            let expiring = Expiring {
-                expiry: expiry_of(collection),
-                older_than_watch: collection.live_documents(),
-                ..Expiring::default()
-            };
-            (collection.uuid(), expiring)
-        });
+    /// Takes the rules from a head, and keeps the counters that it remembers.
+    pub fn resume(&mut self, head: &Head, soon_s: u32) {
+        self.soon_s = soon_s.into();
+        let mut remembered = std::mem::take(&mut self.collections);
 
-        ExpiryWatch {
-            collections: all.filter(|(_, expiring)| !expiring.expiry.is_empty()).collect(),
-            redefined: None,
-            began_s: head.applied().ts.seconds().into(),
-            soon_s: soon_s.into(),
+        for collection in head.collections() {
+            let expiry = expiry_of(collection);
+            if !expiry.is_empty() {
+                let counters = remembered.remove(&collection.uuid()).unwrap_or(Expiring {
+                    began_s: head.applied().ts.seconds().into(),
+                    older_than_watch: collection.live_documents(),
+                    ..Expiring::default()
+                });
+                self.collections
+                    .insert(collection.uuid(), Expiring { expiry, ..counters });
+            }
+        }
+    }
+
+    /// Takes over the rule that the last entry has changed.
+    pub fn follow_redefinition(&mut self, head: &Head) {
+        if let Some(uuid) = self.redefined.take() {
+            self.follow_rule(uuid, head);
         }
     }
 
     /// The number of documents that expire with the entry that the head applies next.
     pub async fn expired_by(&mut self, entry: &[u8], head: &Head) -> u64 {
-        if let Some(uuid) = self.redefined.take() {
-            self.follow_rule(uuid, head);
-        }
-
         let Some(entry) = self.parse_if_relevant(entry) else {
             return 0;
         };
@@ -182,7 +198,7 @@ impl ExpiryWatch {
 
             // If it was long overdue when the watch began, its rule or its date had just changed.
             let earliest = if is_older_than_watch {
-                self.began_s - OVERDUE_SECONDS
+                known.began_s - OVERDUE_SECONDS
             } else {
                 i64::MIN
             };

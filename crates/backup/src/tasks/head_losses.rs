@@ -1,83 +1,163 @@
-//! Finds the losses among the entries that a head applies: leaves out what has expired, and names what is gone.
+//! Finds the losses among the entries that a head applies: leaves out what has expired or moved, and names what is gone.
 
 use headwater_head::Head;
+use headwater_model::{CollectionUuid, Ts};
 use headwater_node::settings::LossLimits;
+use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::raw;
+use serde::{Deserialize, Serialize};
 
 use super::expiry_watch::ExpiryWatch;
-use super::loss::{Loss, LossWatch};
+use super::moves::Moves;
 use super::vanished::Vanished;
+use crate::loss::shards::History;
+use crate::loss::{Loss, LossWatch};
+
+/// What an entry means for the counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    /// What it removes is lost, but for so many documents that it deletes as ordinary expiry.
+    Change { expiring: u64 },
+    /// It moves documents or a collection between shards.
+    Move,
+    /// It drops a result of `$out`.
+    DropOfResult,
+}
 
 /// What is known of an entry only before it is applied.
 #[derive(Clone, Copy)]
-pub(super) struct CountsBefore {
+pub(super) struct Outlook {
     documents: u64,
     collections: u64,
-    /// The documents that the entry deletes as ordinary expiry.
-    expiring: u64,
+    meaning: Meaning,
 }
 
-/// The losses of one head.
+/// The losses of one head. An image keeps all of this, so a head that is opened from it goes on as if it had never stopped.
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct HeadLosses {
+    #[serde(skip)]
     limits: LossLimits,
     counts: LossWatch,
     expiry: ExpiryWatch,
     vanished: Vanished,
+    moves: Moves,
+    /// Only a shard has one.
+    history: Option<History>,
+    last_write: Option<Ts>,
 }
 
 impl HeadLosses {
-    pub fn new(limits: LossLimits, head: &Head) -> HeadLosses {
-        let mut losses = HeadLosses {
-            limits,
-            counts: LossWatch::new(limits),
-            expiry: ExpiryWatch::new(head, limits.within_s),
-            vanished: Vanished::default(),
-        };
-        losses.begin_again(head);
-        losses
+    /// Goes on at the position of a head. The default value remembers nothing of earlier entries.
+    pub fn resume(mut self, limits: LossLimits, head: &Head) -> HeadLosses {
+        self.limits = limits;
+        self.expiry.resume(head, limits.within_s);
+        self.recount(head);
+        self
     }
 
-    /// Forgets the earlier counts.
-    pub fn begin_again(&mut self, head: &Head) {
-        self.counts = LossWatch::new(self.limits);
-        self.counts.observe(head.applied(), head.live(), false);
+    /// Takes over counts that have changed without an entry.
+    pub fn recount(&mut self, head: &Head) {
+        self.counts.excuse(head.applied().ts, head.live().counts());
+        self.record_history();
+    }
+
+    /// Lets it excuse moves, and keep a history for the sum of all shards.
+    pub fn become_shard(&mut self) {
+        self.history.get_or_insert_default();
+        self.record_history();
+    }
+
+    pub fn history(&self) -> Option<&History> {
+        self.history.as_ref()
+    }
+
+    /// The last entry in which a user has changed data. Expiry and moves between shards do not count.
+    pub fn last_write(&self) -> Option<Ts> {
+        self.last_write
+    }
+
+    fn record_history(&mut self) {
+        if let Some(history) = &mut self.history {
+            history.record(&self.counts);
+        }
     }
 
     /// Looks at the entry that the head applies next.
-    pub async fn before(&mut self, entry: &[u8], head: &Head) -> CountsBefore {
+    pub async fn before(&mut self, entry: &[u8], head: &Head) -> Outlook {
+        let excuse = self.excuse(entry, head);
         let is_watching = self.limits.percent > 0;
-        CountsBefore {
-            expiring: if is_watching {
-                self.expiry.expired_by(entry, head).await
-            } else {
-                0
-            },
+        let expiring = if is_watching {
+            self.expiry.expired_by(entry, head).await
+        } else {
+            0
+        };
+
+        Outlook {
             documents: head.live().documents,
             collections: head.live().collections,
+            meaning: excuse.unwrap_or(Meaning::Change { expiring }),
         }
     }
 
-    /// Records what that entry has changed. `is_move` marks one that moves a document between shards.
-    pub fn after(&mut self, before: CountsBefore, entry: &[u8], head: &mut Head, is_move: bool) {
+    /// Why nothing that an entry removes is lost.
+    fn excuse(&mut self, entry: &[u8], head: &Head) -> Option<Meaning> {
+        let is_shard = self.history.is_some();
+        if !is_shard && raw::find(entry, "op").ok()??.text()? != b"c" {
+            return None;
+        }
+        let entry = Entry::read(entry).ok()?;
+        if is_shard {
+            self.moves.observe(&entry);
+        }
+
+        // `fromMigrate` does not excuse a drop: all shards but one mark the drop of a sharded collection that way.
+        let Some(dropped) = dropped_by(&entry) else {
+            return (is_shard && is_of_migration(entry)).then_some(Meaning::Move);
+        };
+        if self.moves.includes(&head.collection(dropped)?.namespace().db, dropped) {
+            return Some(Meaning::Move);
+        }
+        head.is_derived(dropped).then_some(Meaning::DropOfResult)
+    }
+
+    /// Records what that entry has changed. Returns the loss that it begins, or that it adds to.
+    pub fn after(&mut self, before: Outlook, entry: &[u8], head: &mut Head) -> Option<Loss> {
+        self.expiry.follow_redefinition(head);
         self.counts.shift(head.take_coverage_change());
+
+        let at = head.applied().ts;
+        let counts = head.live().counts();
+        let mut loss = None;
+        match before.meaning {
+            Meaning::Move => self.counts.excuse(at, counts),
+            Meaning::DropOfResult => self.counts.excuse_result(at, counts, self.limits),
+            Meaning::Change { expiring } => loss = self.judge(before, expiring, entry, head),
+        }
+
+        let is_of_server = !matches!(before.meaning, Meaning::Change { expiring: 0 } | Meaning::DropOfResult);
+        if !is_of_server && changes_data(entry) == Some(true) {
+            self.last_write = Some(at);
+        }
+        self.record_history();
+        loss
+    }
+
+    fn judge(&mut self, before: Outlook, expiring: u64, entry: &[u8], head: &Head) -> Option<Loss> {
+        let at = head.applied().ts;
         let live = head.live();
         let removed = before.documents.saturating_sub(live.documents);
-        let expired = before.expiring.min(removed);
-        self.counts.excuse(expired);
-        self.counts.observe(head.applied(), live, is_move);
+        let expired = expiring.min(removed);
 
+        self.vanished
+            .forget_before(at.seconds().saturating_sub(self.limits.within_s));
         let has_lost = removed > expired || live.collections < before.collections;
         let may_refill = live.documents > before.documents && !self.vanished.is_empty();
-        if !is_move && (has_lost || may_refill) {
+        if has_lost || may_refill {
             self.vanished.observe(entry, removed);
         }
-    }
 
-    /// A loss that is new, or that has grown much since it was reported.
-    pub fn take(&mut self, head: &Head) -> Option<Loss> {
-        self.vanished
-            .forget_before(head.applied().ts.seconds().saturating_sub(self.limits.within_s));
-
-        let mut loss = self.counts.take()?;
+        self.counts.shift([-(expired as i64), 0, 0]);
+        let mut loss = self.counts.observe(at, live.counts(), self.limits)?;
         if let Some(names) = self.vanished.names(loss.before) {
             loss.reason = format!("{}, from {names}", loss.reason);
         }
@@ -85,131 +165,38 @@ impl HeadLosses {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
+/// Whether an entry changes a database of users. It parses only the entries that hold several operations.
+fn changes_data(entry: &[u8]) -> Option<bool> {
+    let is_of_users = |ns: &[u8]| {
+        let prefixes: [&[u8]; 3] = [b"admin.", b"config.", b"local."];
+        !prefixes.iter().any(|prefix| ns.starts_with(prefix))
+    };
 
-    use bson::{DateTime, Document, Timestamp, Uuid, doc};
-    use bytes::Bytes;
-    use headwater_head::Begin;
-    use headwater_model::Optime;
-    use headwater_store::memory_blocks::MemoryBlocks;
-
-    use super::*;
-
-    const DOCUMENTS: i32 = 500;
-    const BEGIN: u32 = 10_000;
-    const LIFETIME: u32 = 3600;
-
-    /// One collection whose documents expire an hour after the begin.
-    struct Source {
-        head: Head,
-        losses: HeadLosses,
-        name: &'static str,
-        now: Timestamp,
+    if raw::find(entry, "op").ok()??.text()? == b"n" {
+        return Some(false);
     }
+    Some(match raw::find(entry, "ns").ok()??.text()? {
+        b"admin.$cmd" => Entry::read(entry).ok()?.operations().any(|inner| is_of_users(inner.ns)),
+        ns => is_of_users(ns),
+    })
+}
 
-    impl Source {
-        async fn with(name: &'static str) -> Source {
-            let begin = Begin {
-                tail_after: Optime::ZERO,
-                begin_applying: Optime::ZERO,
-            };
-            let head = Head::new(Arc::new(MemoryBlocks::new()), "8.0.0", begin).unwrap();
-            let losses = HeadLosses::new(LossLimits::default(), &head);
-            let mut source = Source {
-                head,
-                losses,
-                name,
-                now: Timestamp {
-                    time: BEGIN,
-                    increment: 0,
-                },
-            };
+/// An entry with several operations may mark only these.
+fn is_of_migration(entry: Entry<'_>) -> bool {
+    entry.from_migrate || entry.operations().next().is_some_and(|first| first.from_migrate)
+}
 
-            source.command(doc! { "create": name }).await;
-            source.command(doc! { "createIndexes": name, "v": 2, "key": { "at": 1 }, "name": "ttl", "expireAfterSeconds": LIFETIME }).await;
-            let at = DateTime::from_millis(i64::from(BEGIN) * 1000);
-            source.each(|id| doc! { "op": "i", "o": { "_id": id, "at": at } }).await;
-            source
-        }
-
-        async fn apply(&mut self, fields: Document) {
-            self.now.increment += 1;
-            let mut entry = doc! {
-                "ns": format!("shop.{}", self.name), "ui": Uuid::from_bytes([1; 16]), "ts": self.now, "t": 1_i64, "v": 2,
-            };
-            entry.extend(fields);
-
-            let entry = Bytes::from(entry.to_vec().unwrap());
-            let outlook = self.losses.before(&entry, &self.head).await;
-            self.head.apply(entry.clone()).unwrap();
-            self.losses.after(outlook, &entry, &mut self.head, false);
-        }
-
-        async fn command(&mut self, command: Document) {
-            self.apply(doc! { "op": "c", "ns": "shop.$cmd", "o": command }).await;
-        }
-
-        async fn each(&mut self, fields: impl Fn(i32) -> Document) {
-            for id in 0..DOCUMENTS {
-                self.apply(fields(id)).await;
-            }
-        }
-
-        async fn emptied_after(mut self, seconds: u32) -> Option<String> {
-            self.now.time += seconds;
-            self.each(|id| doc! { "op": "d", "o": { "_id": id } }).await;
-            self.losses.take(&self.head).map(|loss| loss.reason)
-        }
+/// The collection that an entry drops, or that a rename replaces.
+fn dropped_by(entry: &Entry<'_>) -> Option<CollectionUuid> {
+    if entry.op != Op::Command {
+        return None;
     }
-
-    #[tokio::test]
-    async fn expiry_and_compaction_are_no_loss() {
-        assert_eq!(Source::with("sessions").await.emptied_after(LIFETIME + 30).await, None);
-        assert_eq!(Source::with("enxcol_.patients.esc").await.emptied_after(30).await, None);
-    }
-
-    #[tokio::test]
-    async fn an_early_deletion_and_a_drop_name_their_collection() {
-        let reason = Source::with("sessions").await.emptied_after(30).await.unwrap();
-        assert_eq!(
-            reason,
-            "500 of 500 documents disappeared at the source within 10 min, from shop.sessions"
-        );
-
-        let mut source = Source::with("orders").await;
-        source.command(doc! { "drop": "orders" }).await;
-        assert!(
-            source
-                .losses
-                .take(&source.head)
-                .unwrap()
-                .reason
-                .ends_with("from shop.orders")
-        );
-    }
-
-    #[tokio::test]
-    async fn expiry_by_a_changed_rule_or_date_is_a_loss_also_after_a_restart() {
-        for (changes_rule, restarts) in [(true, false), (true, true), (false, false), (false, true)] {
-            let mut source = Source::with("sessions").await;
-            source.now.time += LIFETIME / 2;
-            if changes_rule {
-                source
-                    .command(doc! { "collMod": "sessions", "index": { "name": "ttl", "expireAfterSeconds": 1 } })
-                    .await;
-            } else {
-                let update = doc! { "$v": 2, "diff": { "u": { "at": DateTime::from_millis(0) } } };
-                source
-                    .each(|id| doc! { "op": "u", "o2": { "_id": id }, "o": &update })
-                    .await;
-            }
-            if restarts {
-                source.losses = HeadLosses::new(LossLimits::default(), &source.head);
-            }
-
-            assert!(source.emptied_after(30).await.is_some(), "{changes_rule}, {restarts}");
-        }
+    match entry.command().ok()?.name {
+        b"drop" => entry.collection,
+        b"renameCollection" => raw::find(entry.o, "dropTarget").ok()??.uuid().map(CollectionUuid),
+        _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests;

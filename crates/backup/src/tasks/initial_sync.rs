@@ -36,6 +36,7 @@ use crate::replica_set::{ReplicaSetContext, Stores};
 use crate::tasks::head_store::HeadStore;
 use crate::tasks::initial_sync_merge::InitialSyncMerge;
 use crate::tasks::oplog_apply::apply_slice;
+use crate::tasks::resync_losses;
 
 /// The actor that builds a head from an initial sync.
 pub struct SyncActor {
@@ -373,7 +374,11 @@ impl SyncActor {
             return Ok(NextStep::Again);
         }
 
-        validate_head(&self.head_store.as_ref().ok_or_else(no_head_error)?.head).await?;
+        let head = &self.head_store.as_ref().ok_or_else(no_head_error)?.head;
+        validate_head(head).await?;
+        // No follower may see the new incarnation before the hold of a loss exists.
+        Box::pin(resync_losses::compare(&self.set, record, head)).await?;
+
         let command = Command::SetConsistentFrom {
             set: self.set.id.clone(),
             incarnation: self.incarnation,

@@ -151,10 +151,16 @@ impl OplogApplyActor {
         self.image_requests.push((request, compactions));
     }
 
+    /// The head, ready for an image from which the watch can go on.
+    fn head_with_notes(&mut self) -> &mut HeadStore {
+        self.watch.leave_notes(&mut self.head.head);
+        &mut self.head
+    }
+
     async fn publish_recovery_image(&mut self) -> Result<(), WorkError> {
         let began = Instant::now();
         let (_, record) = self.set.record()?;
-        self.head.publish_recovery_image(&record).await?;
+        self.head_with_notes().publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
         self.recovery_image_ms = self.set.ctx.now_ms();
         self.is_retry = false;
@@ -261,7 +267,7 @@ impl OplogApplyActor {
         };
 
         self.head.head.commit_early(&commits)?;
-        let written = self.head.snapshot_image(record.consistent_from).await?;
+        let written = self.head_with_notes().snapshot_image(record.consistent_from).await?;
         let open = checkpoints::open_of(&state, self.set.id.deployment());
         let members: Vec<&str> = open
             .iter()
@@ -384,7 +390,7 @@ impl OplogApplyActor {
             }
         };
 
-        let written = self.head.snapshot_image(record.consistent_from).await?;
+        let written = self.head_with_notes().snapshot_image(record.consistent_from).await?;
         let now_ms = self.set.ctx.host.clock.now_ms();
         let command = Command::PublishRepair {
             set: self.set.id.clone(),
@@ -531,9 +537,9 @@ impl OplogApplyActor {
         for (request, _) in ready {
             let (_, record) = self.set.record()?;
             let image = if request.is_snapshot {
-                self.head.snapshot_image(record.consistent_from).await?
+                self.head_with_notes().snapshot_image(record.consistent_from).await?
             } else {
-                self.head.image(record.consistent_from).await?
+                self.head_with_notes().image(record.consistent_from).await?
             };
             // If the receiver has stopped waiting, a groom removes the image.
             let _ = request.answer.send(image);

@@ -2,23 +2,24 @@
 //! in the oplog.
 //!
 //! [`SourceWatch::apply`] sees each entry, and only takes notes. [`SourceWatch::report`] runs after each few slices, and turns
-//! each event into a *hold*, which keeps the last point in time before it restorable.
+//! each event into a *hold*, which keeps the last point in time before it restorable. Every image has the notes so far.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_cluster::{HoldCause, State};
+use headwater_cluster::{HoldCause, State, Witness};
 use headwater_head::live::is_users;
 use headwater_head::{ApplyError, Collection, Head};
 use headwater_model::readable::some_of;
 use headwater_model::{DeploymentName, Incarnation, NamespaceFilter, Ts};
-use headwater_oplog::raw;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::loss::Loss;
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::holds::matcher;
+use crate::replica_set::holds::{Event, matcher};
 use crate::replica_set::live_status::{AgentReport, Uncovered};
 use crate::tasks::clock_watch::ClockWatch;
 use crate::tasks::head_losses::HeadLosses;
@@ -27,59 +28,78 @@ use crate::tasks::head_losses::HeadLosses;
 const MANY_COLLECTIONS: usize = 1000;
 const NAMES_EVERY: Duration = Duration::from_secs(1);
 
-/// Something that the user must know, with the last point in time before it.
-#[derive(Clone, Debug)]
-struct Event {
-    before: Ts,
-    cause: HoldCause,
-    reason: String,
+/// While the control state takes no holds, the earliest events are kept, since their holds keep the most.
+const EVENTS_MAX: usize = 32;
+
+/// What the watch remembers across a restart.
+#[derive(Default, Serialize, Deserialize)]
+struct Notes {
+    /// The position of the image that has them.
+    at: Ts,
+    losses: HeadLosses,
+    /// Events that are not recorded yet.
+    events: Vec<Event>,
 }
 
 /// Watches the changes that a head applies.
 pub struct SourceWatch {
     set: Arc<ReplicaSetContext>,
     incarnation: Incarnation,
-    losses: HeadLosses,
+    notes: Notes,
     clock: ClockWatch,
-    /// The position of the head when it was opened.
-    began: Ts,
+    /// The position of the head, if it was opened from an image without notes.
+    began_without_notes: Option<Ts>,
     /// The patterns of the collections that users empty on purpose, which is no loss.
     purges: BTreeSet<String>,
     is_shard: bool,
     /// Whether a change of the source without its oplog was reported. Once per process is enough.
     has_reported_unlogged: bool,
-    /// Events that are not recorded yet.
-    events: Vec<Event>,
     /// When the names of the collections were last published.
     names_published: Option<Instant>,
 }
 
 impl SourceWatch {
-    /// Begins with the present state of the head.
+    /// Goes on from the notes of the head's image, or else begins with the present state of the head.
     pub fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: &mut Head) -> Self {
-        let losses = HeadLosses::new(set.ctx.tuning.loss, head);
+        let at = head.applied().ts;
+        let stored = head.take_notes().and_then(|text| serde_json::from_str(&text).ok());
+        let stored = stored.filter(|notes: &Notes| notes.at == at);
+        let began_without_notes = stored.is_none().then_some(at);
+
+        let state = set.ctx.control.state();
+        let purges = set.purges(&state);
+        head.expect_purges(Box::new(matcher(&purges)));
+        let mut notes = stored.unwrap_or_default();
+        notes.losses = notes.losses.resume(set.ctx.tuning.loss, head);
+
         let mut watch = SourceWatch {
             set,
             incarnation,
-            losses,
-            clock: ClockWatch::new(incarnation, head.applied().ts),
-            began: head.applied().ts,
-            purges: BTreeSet::new(),
+            notes,
+            clock: ClockWatch::new(incarnation, at),
+            began_without_notes,
+            purges,
             is_shard: false,
             has_reported_unlogged: false,
-            events: Vec::new(),
             names_published: None,
         };
-        if let Ok((state, _)) = watch.set.record() {
-            watch.follow_settings(&state, head);
-        }
+        watch.follow_settings(&state, head);
         watch
+    }
+
+    /// Gives the head the notes for an image at its present position.
+    pub fn leave_notes(&mut self, head: &mut Head) {
+        self.notes.at = head.applied().ts;
+        head.set_notes(serde_json::to_string(&self.notes).ok());
     }
 
     /// Takes over which collections users purge on purpose, and publishes what the head lacks by the present filter.
     fn follow_settings(&mut self, state: &State, head: &mut Head) {
         let deployment = state.deployments.get(self.set.id.deployment());
         self.is_shard = deployment.is_some_and(|deployment| deployment.sharding.is_some());
+        if self.is_shard {
+            self.notes.losses.become_shard();
+        }
 
         let purges = self.set.purges(state);
         if purges != self.purges {
@@ -87,7 +107,7 @@ impl SourceWatch {
             self.purges = purges;
             // Collections that are no longer counted have not disappeared.
             head.take_coverage_change();
-            self.losses.begin_again(head);
+            self.notes.losses.recount(head);
         }
 
         let everything = NamespaceFilter::default();
@@ -121,12 +141,12 @@ impl SourceWatch {
     /// Applies an entry, and records what it has changed.
     pub async fn apply(&mut self, entry: &Bytes, head: &mut Head) -> Result<(), ApplyError> {
         let before = head.applied();
-        let counts_before = self.losses.before(entry, head).await;
+        let outlook = self.notes.losses.before(entry, head).await;
         head.apply(entry.clone())?;
 
-        let is_true = |element: Option<raw::Element<'_>>| element.is_some_and(|element| element.is_true());
-        let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
-        self.losses.after(counts_before, entry, head, is_move);
+        if let Some(loss) = self.notes.losses.after(outlook, entry, head) {
+            self.note_loss(loss);
+        }
         self.clock.observe(entry, head.applied().ts);
 
         // An entry for a collection that the head does not know means that it was created without an entry.
@@ -144,6 +164,20 @@ impl SourceWatch {
         Ok(())
     }
 
+    fn note_loss(&mut self, loss: Loss) {
+        // A release that wrote no notes may have reported the beginning of this loss.
+        let is_joined_midway = self.began_without_notes == Some(loss.before);
+        if is_joined_midway && self.set.has_loss_of_older_release(loss.before) {
+            return;
+        }
+
+        let event = Event::of_loss(loss, Witness::ReplicaSet(self.set.id.set().to_owned()));
+        let events = &mut self.notes.events;
+        events.retain(|known| (known.before, known.cause) != (event.before, event.cause));
+        events.push(event);
+        events.truncate(EVENTS_MAX);
+    }
+
     /// Reports an oplog entry that changes something that the backup does not have.
     pub fn changed_without_oplog(&mut self, before: Ts, what: &str) {
         if std::mem::replace(&mut self.has_reported_unlogged, true) {
@@ -154,11 +188,8 @@ impl SourceWatch {
             "{what}: the source was changed while it ran without its replica set. `headwater verify source {} --full` repairs the backup",
             self.set.id.deployment()
         );
-        self.events.push(Event {
-            before,
-            cause: HoldCause::ChangedWithoutOplog,
-            reason,
-        });
+        let event = Event::new(before, HoldCause::ChangedWithoutOplog, reason);
+        self.notes.events.push(event);
     }
 
     /// Records the events since the last call. If that fails, the next call tries again.
@@ -170,33 +201,21 @@ impl SourceWatch {
             self.set.live_status.record_unknown_option(&name);
         }
 
-        if let Some(loss) = self.losses.take(head) {
-            tracing::warn!(before = %loss.before, "{}", loss.reason);
-            self.events.retain(|event| event.cause != HoldCause::Loss);
-            // If the head was opened during a loss, it has seen only the rest of it, so the point in time of the first
-            // report counts.
-            let begun = if loss.before == self.began {
-                self.set.known_loss(loss.before)
-            } else {
-                None
-            };
-            self.events.push(Event {
-                before: begun.unwrap_or(loss.before),
-                cause: HoldCause::Loss,
-                reason: loss.reason,
-            });
-        }
-
-        while let Some(event) = self.events.first() {
-            let placed = self.set.place_hold(event.before, event.cause, &event.reason).await;
-            if placed.is_err() {
+        while let Some(event) = self.notes.events.first() {
+            if self.set.place_hold(event).await.is_err() {
                 break;
             }
-            self.events.remove(0);
+            self.notes.events.remove(0);
         }
+        self.set
+            .live_status
+            .set_last_write(self.incarnation, self.notes.losses.last_write());
         // Followers go no further than this position, so it advances only once all holds are placed.
-        if self.events.is_empty() {
-            self.set.live_status.set_watched(self.incarnation, head.applied());
+        if self.notes.events.is_empty() {
+            let history = self.notes.losses.history().cloned();
+            self.set
+                .live_status
+                .set_watched(self.incarnation, head.applied(), history);
         }
         self.clock.record(&self.set).await;
     }

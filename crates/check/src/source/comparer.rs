@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_backup::replica_set::head_requests::RepairKind;
+use headwater_backup::replica_set::holds::Event;
 use headwater_cluster::HoldCause;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_cluster::sharding::member_of;
@@ -405,7 +406,8 @@ impl Comparer {
             // the repair, so it comes first.
             let before = self.sides.read_head(|head, _| head.applied().ts).await?;
             let reason = format!("the source differed from its oplog ({example}), so the backup copies that again");
-            set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
+            let event = Event::new(before, HoldCause::ChangedWithoutOplog, reason);
+            set.place_hold(&event).await?;
             // The repaired image must be later than the point in time that is held.
             self.sides.await_position(Ts(before.0.saturating_add(1))).await?;
         }

@@ -42,6 +42,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         members: vec![],
         head_stops: vec![],
         clock_steps: vec![],
+        predecessor: None,
         source_id: None,
         window_images: Vec::new(),
     };

@@ -14,10 +14,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use headwater_backup::loss::Loss;
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::holds::Event;
 use headwater_backup::replica_set::scratch::remove_scratch;
-use headwater_cluster::followers::{Following, MarkId, Milestone, Promotion, Standing};
-use headwater_cluster::{Restore, RestoreState};
+use headwater_cluster::followers::{Following, Latest, MarkId, Milestone, Promotion, Standing};
+use headwater_cluster::{Restore, RestoreState, Witness};
 use headwater_host::Backoff;
 use headwater_model::Ts;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
@@ -27,13 +30,14 @@ use headwater_restorer::{Subject, stored_request, whole_request};
 use tokio::time::Instant;
 
 use super::Sources;
-use super::goal::{Horizon, Obstacle};
+use super::goal::{self, Horizon, Obstacle};
 use super::guard::{Guard, Purpose};
 use super::orders::{standing, uri_of};
+use super::promotions::point::{after_a_loss, confirmed};
 use super::reporter::Reporter;
 use super::setback::{Reaction, Setback, Setbacks};
 use crate::mark::Phase;
-use crate::{Claim, FollowError, Follower, Order, Promoted, Standby, Watcher};
+use crate::{Claim, FollowError, Follower, Judge, Order, Promoted, Standby, Watcher};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -120,6 +124,7 @@ fn recorded_result(restore: &Restore) -> Option<Promoted> {
         left_out,
         remarks: restore.remarks.clone(),
         verification: None,
+        withdrawal: None,
     })
 }
 
@@ -227,7 +232,11 @@ impl Run {
     /// Checks the target, and takes at most one step. Returns the time from the start of this turn to that of the next.
     async fn turn(&mut self, restore: &Restore, following: &Following) -> Result<Duration, Setback> {
         let stored = stored_request(self.id, restore)?;
-        let subject = self.sources.open(self.set.id.deployment(), &stored.request).await?;
+        let name = self.set.id.deployment();
+        if following.is_cluster && following.promotion.is_none() && following.delay_s == 0 {
+            goal::advance_idle_shards(&*self.sources, &self.set, &stored.request).await;
+        }
+        let subject = self.sources.open(name, &stored.request).await?;
         let mut session = match self.session.take() {
             Some(session) => self.confirm(session).await?,
             None => self.connect(&subject, restore, following).await?,
@@ -236,7 +245,7 @@ impl Run {
         let follower = &mut session.follower;
         let outcome = match following.promotion {
             Some(promotion) => self
-                .promote(follower, &subject, restore, promotion)
+                .promote(follower, &subject, restore, following, promotion)
                 .await
                 .map(|()| Duration::ZERO),
             None => {
@@ -339,7 +348,7 @@ impl Run {
         let Some(at) = &mark.at else {
             self.announce(follower, first).await?;
             // No later point can take the place of this one.
-            return match self.advance(follower, subject, first).await {
+            return match self.advance(follower, subject, first, None).await {
                 Err(Setback::Target(FollowError::NotYet(reason))) => Err(FollowError::Backup(reason).into()),
                 outcome => outcome.map(|()| Duration::ZERO),
             };
@@ -381,7 +390,14 @@ impl Run {
             return Ok(Duration::ZERO);
         }
 
-        let outcome = self.advance(follower, subject, goal).await;
+        let judge = self.judge(following);
+        let outcome = self.advance(follower, subject, goal, Some(&judge)).await;
+        if let Err(Setback::Target(FollowError::Loss(loss))) = outcome {
+            self.record_loss(follower, loss).await?;
+            self.report_idle(follower, Obstacle::Loss.text(), None).await?;
+            return Ok(interval);
+        }
+
         let is_premature = matches!(outcome, Err(Setback::Target(FollowError::NotYet(_))));
         if is_premature && retries_before_loss {
             self.premature = Some(goal);
@@ -409,14 +425,27 @@ impl Run {
         follower: &mut Follower,
         subject: &Subject,
         restore: &Restore,
+        following: &Following,
         promotion: Promotion,
     ) -> Result<(), Setback> {
         if !promotion.has_arrived && follower.mark().phase != Phase::Completing {
             self.announce(follower, promotion.at).await?;
-            return self.advance(follower, subject, promotion.at).await;
+            let judge = promotion.latest.map(|_| self.judge(following));
+            let outcome = self.advance(follower, subject, promotion.at, judge.as_ref()).await;
+            let Err(Setback::Target(FollowError::Loss(loss))) = outcome else {
+                return outcome;
+            };
+
+            let reason = after_a_loss(&loss.reason, loss.before, promotion.at);
+            self.record_loss(follower, loss).await?;
+            self.promoted = Some(follower.withdraw(reason).await?);
+            return Ok(());
         }
 
-        let promoting = follower.promote(subject, promotion.at, promotion.verify);
+        let request = stored_request(self.id, restore)?.request;
+        let confirmation = (promotion.latest == Some(Latest::OfSource))
+            .then(|| confirmed(&*self.sources, self.set.id.deployment(), request).boxed());
+        let promoting = follower.promote(subject, promotion.at, promotion.verify, confirmation);
         let promoted = self.reporter.during(promoting).await?;
         if promoted.is_promoted {
             self.reporter
@@ -441,8 +470,31 @@ impl Run {
             .await
     }
 
-    async fn advance(&self, follower: &mut Follower, subject: &Subject, goal: Ts) -> Result<(), Setback> {
-        self.reporter.during(follower.advance(subject, goal)).await?;
+    fn judge(&self, following: &Following) -> Judge {
+        let state = self.set.ctx.control.state();
+        let accepted = following.accepted(&state, self.set.id.deployment());
+        Judge {
+            limits: self.set.ctx.tuning.loss,
+            purges: self.set.purges(&state),
+            accepted: accepted.into_iter().cloned().collect(),
+        }
+    }
+
+    /// Places the hold of a loss that the follower has found itself. It then pauses as before any other.
+    async fn record_loss(&self, follower: &Follower, loss: Loss) -> Result<(), RequestError> {
+        tracing::warn!(restore = self.id, before = %loss.before, "{}", loss.reason);
+        let event = Event::of_loss(loss, Witness::Follower(standing(follower.mark()).mark));
+        event.record(&self.set.ctx, self.set.id.deployment()).await
+    }
+
+    async fn advance(
+        &self,
+        follower: &mut Follower,
+        subject: &Subject,
+        goal: Ts,
+        judge: Option<&Judge>,
+    ) -> Result<(), Setback> {
+        self.reporter.during(follower.advance(subject, goal, judge)).await?;
         Ok(self.report_idle(follower, "waiting for the next step", None).await?)
     }
 

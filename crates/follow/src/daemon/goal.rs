@@ -3,11 +3,14 @@
 //! It is the newest restorable point that is old enough for the delay, that the heads have *watched* (checked for sudden
 //! losses of data), and that does not lie after a loss which no user has accepted.
 
+use futures::future::try_join_all;
+use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::followers::Following;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{Hold, HoldCause};
 use headwater_model::{Incarnation, Phase, Ts};
 use headwater_point::plan::{Restorable, restorable};
+use headwater_protocol::admin::{At, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_restorer::{Subject, inventory};
 
@@ -74,11 +77,13 @@ impl Horizon {
 
         let mut delayed = Ts::MAX;
         if following.delay_s > 0 {
+            // Until an agent has reported the source's clock, only the end of the backup proves that any time has passed.
+            let now_ms = match anchor.live_status.source_time_ms() {
+                Some(now_ms) => now_ms,
+                None => i64::from(subject.latest().await?.seconds()) * 1000,
+            };
             // The end of a second is up to a second later than the time.
-            let time_ms = anchor
-                .ctx
-                .now_ms()
-                .saturating_sub_unsigned((following.delay_s + 1) * 1000);
+            let time_ms = now_ms.saturating_sub_unsigned((following.delay_s + 1) * 1000);
             delayed = subject.end_of_second(time_ms).await?.at;
         }
 
@@ -122,6 +127,29 @@ impl Horizon {
     }
 }
 
+/// A cluster can be restored only as far as its idlest member has entries, and that one writes a no-op only every ten seconds. So the
+/// agents write one at once if a user has written to another member. If that fails, the follower only lags more.
+pub(super) async fn advance_idle_shards(sources: &dyn Sources, anchor: &ReplicaSetContext, request: &RestoreRequest) {
+    let name = anchor.id.deployment();
+    let state = anchor.ctx.control.state();
+    let present = state
+        .sets_of(name)
+        .filter(|set| member_of(&state, set).is_none_or(|member| !member.removed));
+    let Ok(positions) = try_join_all(present.map(|set| sources.position(set))).await else {
+        return;
+    };
+
+    let last_write = positions.iter().filter_map(|position| position.last_write).max();
+    let reached = positions.iter().filter_map(|position| Some(position.tip?.ts)).min();
+    if last_write > reached && positions.iter().all(|position| position.is_streamed) {
+        let latest = RestoreRequest {
+            at: At::Latest,
+            ..request.clone()
+        };
+        sources.catch_up(name, &latest).await;
+    }
+}
+
 /// How far all heads of a subject have looked for losses. Former shards and syncing replica sets do not count.
 pub(super) async fn watched(sources: &dyn Sources, subject: &Subject) -> Result<Ts, RequestError> {
     let mut least = Ts::MAX;
@@ -130,8 +158,14 @@ pub(super) async fn watched(sources: &dyn Sources, subject: &Subject) -> Result<
         let has_left = member_of(&state, &set.id).is_some_and(|member| member.removed);
 
         if !has_left && record.phase == Phase::Complete {
-            least = least.min(sources.watched(&set.id).await?.unwrap_or(Ts::ZERO));
+            let watched = sources.position(&set.id).await?.watched;
+            least = least.min(watched.map_or(Ts::ZERO, |until| until.ts));
         }
+    }
+    if subject.is_cluster() && least > Ts::ZERO {
+        sources
+            .record_losses_of_cluster(subject.anchor().id.deployment())
+            .await?;
     }
     Ok(least)
 }
@@ -164,6 +198,7 @@ mod tests {
             reason: String::new(),
             placed_ms: 0,
             released_ms: None,
+            extent: None,
         }
     }
 

@@ -3,11 +3,11 @@
 //! The mark at the target says what is promoted. If the control state has its follower, that one's actor does the work, since it has
 //! the backup open. Otherwise the promotion becomes a new restore: with `--store`, after a recovery, or without a majority.
 
-mod point;
+pub(super) mod point;
 
-use headwater_cluster::followers::{FollowCommand, Following, Promotion};
+use headwater_cluster::followers::{FollowCommand, Following, Latest, Promotion};
 use headwater_cluster::{Command, Restore, RestoreState, State};
-use headwater_model::{DeploymentName, Ts, redact};
+use headwater_model::{DeploymentName, Feature, Ts, redact};
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_point::rules;
@@ -41,6 +41,7 @@ struct Outstanding {
     request: RestoreRequest,
     following: Following,
     point: Point,
+    latest: Option<Latest>,
     /// The follower whose record has that connection string and those rules.
     reusable: Option<u64>,
 }
@@ -93,6 +94,11 @@ pub async fn prepare(
     let point = point::choose(orders, sources, &request, &following, mark.phase, wanted.source_lost).await?;
     request.at = At::Position(point.at.into());
 
+    let latest = if wanted.source_lost {
+        Latest::OfBackup
+    } else {
+        Latest::OfSource
+    };
     let reusable =
         known.filter(|(id, restore, _)| wanted.rules.is_none() && stored_uri(*id, restore).as_ref() == Some(&uri));
     Ok(Prepared {
@@ -113,6 +119,7 @@ pub async fn prepare(
             request,
             following,
             point,
+            latest: (wanted.at == At::Latest).then_some(latest),
             reusable: reusable.map(|(id, ..)| id),
         }),
     })
@@ -129,13 +136,18 @@ impl Prepared {
         let Some(work) = &self.work else {
             return self.done_by().ok_or_else(|| FollowError::NoMark.into());
         };
+        let state = orders.ctx.control.state();
         let promotion = Promotion {
             at: work.point.at,
             verify: work.request.verify,
             has_arrived: false,
+            latest: if state.has(Feature::GuardedPromotions) {
+                work.latest
+            } else {
+                None
+            },
         };
 
-        let state = orders.ctx.control.state();
         let Some((id, restore)) = work.reusable.and_then(|id| Some((id, state.restores.get(&id)?))) else {
             let order = RestoreOrder {
                 request: work.request.clone(),

@@ -137,6 +137,17 @@ impl Reporter {
         following: &Following,
         promoted: &Promoted,
     ) -> Result<(), RequestError> {
+        if let Some((reason, mark)) = promoted.withdrawal.as_ref().zip(following.mark) {
+            self.doing("withdrawing the promotion");
+            self.set_error(Some(format!("the target was not promoted: {reason}")));
+            let standing = Standing {
+                mark,
+                at: Some(promoted.at),
+                to: None,
+                milestone: Some(Milestone::Withdrawn),
+            };
+            return self.submit(self.ended(RestoreState::Failed), Some(standing)).await;
+        }
         if !promoted.is_promoted {
             self.record_verdict(restore, promoted).await?;
             self.doing("verifying");

@@ -54,6 +54,7 @@ impl Setbacks {
             FollowError::NoMark if was_ending => Reaction::Finish,
             FollowError::NoMark | FollowError::Promoting => Reaction::Stop,
             FollowError::Interrupted(_) | FollowError::Fenced => Reaction::Reconnect,
+            FollowError::Loss(_) => Reaction::Wait,
             // Unlike a promotion, a follower can go on to a later point.
             FollowError::NotYet(_) if promotion.is_none() => Reaction::Wait,
             FollowError::NotYet(_) | FollowError::Backup(_) | FollowError::Rejected(_) => {
@@ -81,6 +82,7 @@ mod tests {
             at: Ts(1),
             verify: false,
             has_arrived,
+            latest: None,
         });
         let setback = Setback::Target(error);
         let mut setbacks = Setbacks::default();
@@ -110,6 +112,7 @@ mod tests {
             at: Ts(1),
             verify: true,
             has_arrived: true,
+            latest: None,
         });
         let seen_in = |phase| Setbacks::default().react(&FollowError::NoMark.into(), arrived, Some(phase));
         assert_eq!([Phase::Promoting, Phase::Completing].map(seen_in), [Stop, Finish]);

@@ -1,6 +1,6 @@
 //! A follower as users see it. Pure.
 
-use headwater_cluster::followers::{self, Following, age_s};
+use headwater_cluster::followers::{self, Following, Milestone, age_s};
 use headwater_cluster::{Restore, RestoreState, State};
 use headwater_model::DeploymentName;
 use headwater_model::limits::followers::USUAL_LATENESS_SECONDS;
@@ -52,6 +52,7 @@ pub fn of(state: &State, id: u64, now_ms: i64) -> Option<FollowerView> {
             reason: hold.reason.clone(),
             before: hold.at.into(),
         }),
+        withdrawn: following.milestone == Some(Milestone::Withdrawn),
     })
 }
 

@@ -161,6 +161,28 @@ impl Claimed {
         Ok(())
     }
 
+    /// Drops a database that has no collection or view.
+    pub async fn drop_database_if_empty(&self, db: &str) -> Result<(), FollowError> {
+        let list = doc! { "listCollections": 1, "nameOnly": true };
+        let listed = self.guarded.listed(db, &list).await;
+        let listed = listed.map_err(|error| error_of(&self.guarded, "listCollections", &error))?;
+        if listed
+            .iter()
+            .any(|entry| entry.get_str("name").ok() != Some("system.views"))
+        {
+            return Ok(());
+        }
+
+        // The role `restore` may not drop databases. An empty one does no harm until its name is needed.
+        let drop = doc! { "dropDatabase": 1, "writeConcern": majority() };
+        match self.guarded.try_run(db, &drop).await {
+            Err(error) if error_code(&error) != Some(code::UNAUTHORIZED) => {
+                Err(error_of(&self.guarded, &format!("dropDatabase of {db}"), &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether the name still belongs to the very collection or view that the follower has created.
     async fn still_exists(&self, owned: &Owned) -> Result<bool, FollowError> {
         Ok(owned.identity.is_some() && self.identify(&owned.name, owned.shape.form).await? == owned.identity)
@@ -272,6 +294,24 @@ impl Claimed {
         Ok(count_in(
             &self.guarded.run(&name.db, &doc! { "count": &name.coll }).await?,
         ))
+    }
+
+    /// The same for the documents that the backup has of a collection, which are buckets for a time series.
+    pub async fn count_stored(&self, owned: &Owned) -> Result<u64, FollowError> {
+        match owned.shape.form {
+            // Newer servers have no collection of buckets. They then count as none, so that no loss is made up.
+            Form::TimeSeries => Ok(self.count(&Role::Buckets.of(&owned.name)).await.unwrap_or(0)),
+            _ => self.count(&owned.name).await,
+        }
+    }
+
+    /// Builds an index of an ordinary collection.
+    pub async fn create_index(&self, of: &Namespace, index: Document) -> Result<Verdict, FollowError> {
+        let command = doc! { "createIndexes": &of.coll, "indexes": [index], "writeConcern": majority() };
+        match self.guarded.try_run(&of.db, &command).await {
+            Ok(_) => Ok(Verdict::Accepted),
+            Err(error) => Failure::of_error(&self.guarded, &format!("createIndexes of {of}"), &error).verdict(),
+        }
     }
 
     /// Keeps the writes of applications out.

@@ -77,6 +77,7 @@ impl Head {
             return Ok(());
         }
 
+        self.follow_derived(&effect);
         if let Some(repair) = self.repair.upgrade() {
             repair.lock().follow(collection_of(&effect), &effect);
         }

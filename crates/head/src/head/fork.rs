@@ -31,6 +31,7 @@ impl Head {
         fork.filter = self.filter.clone();
         fork.had_partial = self.had_partial;
         fork.live = self.live.clone();
+        fork.derived = self.derived.clone();
         fork.memory = self.memory;
         fork.last_generation = self.last_generation;
 

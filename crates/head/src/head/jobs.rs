@@ -162,6 +162,8 @@ impl Head {
                 catalog: None,
                 open_transactions: None,
                 filter: self.filter.clone(),
+                derived: self.derived.clone(),
+                notes: self.notes.clone(),
             },
         })
     }

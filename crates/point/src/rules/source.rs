@@ -60,12 +60,6 @@ impl Ruled {
         applied.is_some_and(|applied| !matches!(applied.action, Action::Keep))
     }
 
-    /// Whether no rule matches a collection, and the others are kept.
-    pub fn is_kept_by_default(&self, uuid: CollectionUuid) -> bool {
-        let applied = self.rules.collections.get(&uuid);
-        applied.is_some_and(|applied| applied.rule.is_none()) && !self.affects(uuid)
-    }
-
     /// What the rules make of one document; `None` if they leave it out. A GridFS chunk is not checked against its file.
     pub fn document(&self, uuid: CollectionUuid, doc: Bytes) -> Result<Option<Bytes>, SourceError> {
         let Some(run) = self.new_run(uuid) else {

@@ -40,6 +40,7 @@ fn record(incarnation: u64, phase: Phase, recovery_image: Option<u32>) -> Replic
         members: Vec::new(),
         head_stops: Vec::new(),
         clock_steps: Vec::new(),
+        predecessor: None,
         source_id: None,
         window_images: Vec::new(),
     }

@@ -1,8 +1,10 @@
 //! Restores users and roles. Accounts that the target has already stay as they are: a restore must not change the password of the
-//! user who runs it.
+//! user who runs it. Only a promotion replaces them ([`replace`]).
 //!
 //! Servers with access control let no client write into `admin.system.users` and `admin.system.roles`, not even `root`. They
 //! accept accounts as mongorestore passes them: from temporary collections, by `_mergeAuthzCollections`.
+
+mod replace;
 
 use std::collections::BTreeSet;
 
@@ -62,12 +64,15 @@ impl Load<'_> {
                 continue;
             };
             let accounts = self.accounts_to_restore(item).await?;
+            if self.settings.replaces_accounts && item.kind == Kind::Users {
+                self.drop_differing_users(&accounts).await?;
+            }
             let existing = self.existing_accounts(&commands, &accounts).await?;
             let is_new =
                 |account: &&Bytes| identity(&commands, account).is_some_and(|identity| !existing.contains(&identity));
             let new: Vec<Bytes> = accounts.iter().filter(is_new).cloned().collect();
 
-            if new.len() < accounts.len() {
+            if new.len() < accounts.len() && !self.settings.replaces_accounts {
                 let kept = accounts.len() - new.len();
                 self.progress.add_warning(format!(
                     "{kept} of the {}s already exist at the target and are not changed",
@@ -77,6 +82,10 @@ impl Load<'_> {
 
             if !new.is_empty() {
                 self.merge(item, &commands, &new).await?;
+            }
+            if self.settings.replaces_accounts && item.kind == Kind::Roles {
+                self.update_roles(accounts.iter().filter(|account| !is_new(account)).collect())
+                    .await?;
             }
 
             let bytes = new.iter().map(|account| account.len() as u64).sum();

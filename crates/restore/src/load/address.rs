@@ -22,6 +22,10 @@ pub(super) struct LazyConnection {
 }
 
 impl LazyConnection {
+    pub fn password(&self) -> Option<&str> {
+        self.options.credential.as_ref()?.password.as_deref()
+    }
+
     /// Fails if the certificate files cannot be used.
     pub async fn new(deployment: &str, options: ClientOptions) -> Result<LazyConnection, String> {
         if matches!(options.tls, Some(Tls::Enabled(_))) {

@@ -89,7 +89,7 @@ pub(super) fn refused(error_code: i32, message: &str) -> String {
     let advice = match error_code {
         code::WRITES_BLOCKED => "run setUserWriteBlockMode with global: false at the target",
         code::OUT_OF_DISK => "add space to the target's disk",
-        code::OTHER_CASE => "restore under the name that the target has, with --ns-rename",
+        code::OTHER_CASE => "drop the target's database whose name differs only in case, or restore under that name",
         SHARED_TIER_ERROR => {
             "free and Flex clusters of Atlas limit space, collections and commands; check those limits and the user's roles"
         }

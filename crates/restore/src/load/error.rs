@@ -120,6 +120,26 @@ pub enum LoadError {
 const CAUSE_CHARACTERS: usize = 700;
 
 impl LoadError {
+    /// The message for a follower, which replaces nothing, and whose names cannot change.
+    pub fn for_follower(&self) -> String {
+        match self {
+            LoadError::Exists { names } => format!(
+                "{} already at the target: {}; a follower replaces nothing, so rename or drop them there",
+                count(names),
+                list_some(names)
+            ),
+            LoadError::Taken { what } => {
+                format!(
+                    "{what}: another client has created it at the target, and it is left as it is; rename or drop it there"
+                )
+            }
+            LoadError::Indexes { to, missing } => {
+                format!("{to} lacks the indexes {missing}: another client changes the target; stop that client")
+            }
+            other => other.to_string(),
+        }
+    }
+
     /// What [`LoadError::Unauthorized`] names in place of a command if the server rejects the credentials themselves.
     pub const LOGIN: &str = "the login";
 

@@ -71,7 +71,7 @@ pub async fn predict_errors(
             .left_out
             .extend(plan.left_out.iter().map(|(what, reason)| format!("{what}: {reason}")));
     }
-    check_database_case(target, &databases, &mut prediction).await?;
+    check_database_case(target, &databases, settings, &mut prediction).await?;
 
     let unchecked = &mut prediction.unchecked;
     unchecked.push("whether the target accepts every index and validator".to_owned());
@@ -88,6 +88,7 @@ pub async fn predict_errors(
 async fn check_database_case(
     target: &Target,
     wanted: &BTreeSet<&str>,
+    settings: &Settings,
     prediction: &mut Preflight,
 ) -> Result<(), LoadError> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
@@ -105,10 +106,13 @@ async fn check_database_case(
             .iter()
             .find(|db| **db != existing && db.to_lowercase() == existing.to_lowercase());
         if let Some(db) = clash {
-            return Err(target.unfit(format!(
-                "it has a database {existing}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
-                 '{db}.*={existing}.*', or under another name"
-            )));
+            let advice = if settings.has_fixed_options {
+                format!("drop {existing} there")
+            } else {
+                format!("restore with --ns-rename '{db}.*={existing}.*', or under another name")
+            };
+            let why = format!("it has a database {existing}, and MongoDB does not allow {db} beside it; {advice}");
+            return Err(target.unfit(why));
         }
     }
     Ok(())

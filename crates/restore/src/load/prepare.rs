@@ -221,8 +221,8 @@ fn check_version(about: &TargetInfo, needed: Release, chosen: &Chosen, settings:
         return None;
     };
 
-    if settings.keep_uuids {
-        // The shards of a cluster and its config servers must agree about the format of its metadata.
+    // The shards of a cluster and its config servers must agree about the format of its metadata.
+    if settings.keep_uuids || settings.has_fixed_options {
         return Some(reason);
     }
     if !settings.allow_older_target {

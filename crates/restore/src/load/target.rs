@@ -373,8 +373,10 @@ impl Target {
 
     /// Opens the cursor of a command, without a retry.
     pub async fn cursor(&self, db: &str, command: Document) -> Result<Cursor<RawDocumentBuf>, Error> {
+        // The driver's own encoding would send an `_id` that is no valid UTF-8 in its sealed form.
+        let command = definitions::encode(&command).map_err(Error::custom)?;
         let database = self.client().await?.database(db);
-        Ok(database.run_cursor_command(command).await?.with_type())
+        Ok(database.run_raw_cursor_command(command).await?.with_type())
     }
 
     /// Whether a collection has no documents.

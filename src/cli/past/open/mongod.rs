@@ -25,7 +25,7 @@ use crate::cli::mongod::Mongod;
 use crate::cli::progress::Progress;
 use crate::cli::restore;
 use crate::cli::restore::receive::{Directories, check_space, consume};
-use crate::cli::snapshot_id;
+use crate::cli::typed_time;
 use crate::output::Format;
 use crate::signals::stop_or_hangup;
 
@@ -61,7 +61,7 @@ impl Open {
         // The listener only reserves the port until mongod takes it.
         let (reserved, address) = listen(self.listen).await?;
         let source = Named::or_only(client, self.source.clone()).await?;
-        let at: At = snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?;
+        let at: At = typed_time::resolve(client, &source.deployment, self.at.clone()).await?;
         let request = RestoreRequest {
             replica_set: source.member.clone(),
             include: self.ns.clone(),

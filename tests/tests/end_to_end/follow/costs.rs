@@ -7,7 +7,7 @@ use super::gaps::damaged_after_the_load;
 use super::setup::update;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn updates_read_no_block_of_documents() -> Result<()> {
     // A follower that read the changed documents from the store would meet the damage.
     let mut pair = damaged_after_the_load("").await?;

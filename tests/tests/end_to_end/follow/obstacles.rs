@@ -3,6 +3,8 @@
 use anyhow::{Result, ensure};
 use bson::spec::BinarySubtype;
 use bson::{Binary, doc};
+use headwater_tests::until;
+use headwater_tests::verification::instant_of;
 
 use super::setup::{Pair, delete, raise_orders, shop_of, update, uuid_of};
 use crate::setup::case::{count, fill, run, says};
@@ -24,7 +26,7 @@ async fn masked_pair() -> Result<Pair> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn a_step_that_cannot_be_finished_is_taken_back_without_a_reload() -> Result<()> {
     let mut pair = masked_pair().await?;
     let before = pair.catch_up().await?;
@@ -47,21 +49,35 @@ async fn a_step_that_cannot_be_finished_is_taken_back_without_a_reload() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
 async fn a_rename_takes_no_collection_past_its_mask() -> Result<()> {
     let pair = masked_pair().await?;
-    pair.case
-        .run("admin", doc! { "renameCollection": "shop.orders", "to": "shop.old" })
-        .await?;
+    let rename = |from: &str, to: &str| pair.case.run("admin", doc! { "renameCollection": from, "to": to });
+    rename("shop.stock", "archive.stock").await?;
+    pair.catch_up().await?;
+    ensure!(count(pair.target.client(), "archive", "stock").await? == 20);
 
-    let shown = pair.until_state("stopped").await?;
-    ensure!(shown.to_string().contains("no rule matches"), "{shown}");
-    ensure!(count(pair.target.client(), "shop", "old").await? == 0);
+    for (db, name) in [("archive", "orders"), ("shop", "old")] {
+        rename("shop.orders", &format!("{db}.{name}")).await?;
+        let shown = pair.until_state("stopped").await?;
+        ensure!(shown.to_string().contains("its rule does not apply"), "{shown}");
+        ensure!(count(pair.target.client(), db, name).await? == 0);
+
+        rename(&format!("{db}.{name}"), "shop.orders").await?;
+        pair.case.stored().await?;
+        let now = pair.case.source.mark("now").await?;
+        until("the follower to go on", || async {
+            // It fails again until the head has the second rename.
+            pair.command("restores resume 1").await?;
+            let restore = pair.case.headwater.json(&["restores", "show", "1"]).await?;
+            Ok(instant_of(&restore["follower"]).filter(|at| *at >= now))
+        })
+        .await?;
+    }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn an_encrypted_collection_is_created_and_indexed_beside_its_state() -> Result<()> {
     let mut pair = Pair::new().await?;
     let [esc, ecoc] = ["enxcol_.patients.esc", "enxcol_.patients.ecoc"];
@@ -87,7 +103,7 @@ async fn an_encrypted_collection_is_created_and_indexed_beside_its_state() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn more_changes_than_fit_into_memory_or_a_reply_arrive_in_several_steps() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.follow("--delay 1h").await?;

@@ -6,9 +6,10 @@ use headwater_tests::until;
 
 use super::setup::{Pair, order, raise_orders};
 use crate::setup::case::{count, fill, says};
+use crate::setup::shop;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn a_cancelled_follower_continues_at_its_mark_and_is_promoted_as_advised() -> Result<()> {
     let mut pair = Pair::new().await?;
     let uri = pair.target.uri();
@@ -50,7 +51,7 @@ async fn a_cancelled_follower_continues_at_its_mark_and_is_promoted_as_advised()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn the_alerts_of_followers_advise_commands_that_work() -> Result<()> {
     let mut pair = Pair::new().await?;
     let second = pair.case.target().await?;
@@ -88,7 +89,7 @@ async fn the_alerts_of_followers_advise_commands_that_work() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has two tests of followers"]
+#[ignore = "the gate has the tests that guard data"]
 async fn a_pattern_that_matches_nothing_any_more_prevents_no_continuation_or_promotion() -> Result<()> {
     let selection = "--ns-include shop.orders --ns-include shop.drafts --filter {}";
     let mut pair = Pair::new().await?;
@@ -106,6 +107,48 @@ async fn a_pattern_that_matches_nothing_any_more_prevents_no_continuation_or_pro
         &["no difference"],
     )?;
     pair.require_promoted(&pair.source_contents().await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs libfaketime"]
+async fn a_delay_and_a_time_ago_are_counted_by_the_clock_of_the_source() -> Result<()> {
+    let mut pair = Pair::new().await?;
+    pair.follow("--delay 1h").await?;
+    pair.case.headwater.daemon()?.kill()?;
+
+    // The daemon and the commands are two hours ahead.
+    let mut headwater = (pair.case.headwater)
+        .with_env("LD_PRELOAD", shop::text(&xtask::tools::libfaketime()?)?)
+        .with_env("FAKETIME", "+2h")
+        .with_env("DONT_FAKE_MONOTONIC", "1");
+    headwater.start_daemon().await?;
+    pair.case.headwater = headwater;
+
+    pair.write([raise_orders(1)]).await?;
+    pair.case.stored().await?;
+    tokio::time::sleep(std::time::Duration::from_secs(15)).await;
+    let unchanged = pair
+        .target
+        .client()
+        .database("shop")
+        .collection::<bson::Document>("orders");
+    ensure!(unchanged.count_documents(doc! { "n": 0 }).await? == 1);
+
+    let plan = pair
+        .command("restore default --at -10s --to-dir dump --dry-run")
+        .await?;
+    says(&plan, 0, &["behind this machine's"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has the tests that guard data"]
+async fn errors_advise_only_what_a_follower_can_do() -> Result<()> {
+    let pair = Pair::new().await?;
+    fill(pair.target.client(), "orders", 0..1).await?;
+    let rejected = order(&pair.case.headwater, &pair.target.uri(), "").await?;
+    says(&rejected, 5, &["shop.orders", "rename or drop"])?;
+    ensure!(!rejected.stderr.contains("--drop"), "{rejected:?}");
+    Ok(())
 }
 
 /// Waits for an alert with these words, and returns its text.

@@ -4,9 +4,12 @@ use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
-use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open, sums, target};
+use headwater_model::Ts;
+use headwater_tests::fixtures::{Facts, Fixture, Site, answers, make, open, sums, target};
 use headwater_tests::ports::free_port;
+use headwater_tests::verification::instant_of;
 use headwater_tests::{Headwater, ReplicaSetSpec, S3, TestEnvironment, s3, until};
+use serde_json::Value;
 
 use crate::setup::case::says;
 
@@ -274,6 +277,35 @@ async fn a_follower_is_promoted_and_a_replaced_key_stays_revoked() -> Result<()>
         let orders = standby.client().database("shop").collection::<Document>("orders");
         let masked = doc! { "_id": { "$gte": 2000 }, "customer": { "$not": { "$gte": 0, "$lt": 17 } } };
         assert_eq!(orders.count_documents(masked).await?, 10);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_goes_on_and_is_then_promoted_without_a_store() -> Result<()> {
+    for fixture in Fixture::of_every_release("standby") {
+        let (env, facts, mut site) = unpacked(&fixture).await?;
+        site.start_all().await?;
+        let standby = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+        target::load(standby.client(), env.path()).await?;
+        let promote = format!("promote default --as-is --to-uri {} --yes", standby.uri());
+
+        // The record of the follower has the address of a server that is gone.
+        let id = make::standby::follow(&env, &site, &standby.uri()).await?;
+        let last: Ts = facts
+            .known
+            .last()
+            .context("the fixture has no point in time")?
+            .at
+            .parse()?;
+        let has_arrived = |restore: &Value| (instant_of(&restore["follower"])? >= last).then_some(());
+        site.commands()
+            .until("a step", &["restores", "show", &id], has_arrived)
+            .await?;
+
+        says(&site.commands().run(promote.split(' ')).await?, 0, &["Promoted"])?;
+        let orders = standby.client().database("shop").collection::<Document>("orders");
+        assert_eq!(orders.count_documents(doc! { "_id": { "$gte": 2000 } }).await?, 10);
     }
     Ok(())
 }

@@ -159,6 +159,16 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
         now.0 == before.0 && now.1 == before.1 + 1 && now.2 > before.2,
         "{before:?}, then {now:?}"
     );
+
+    // The new source is empty, which is a loss until somebody accepts it.
+    let listed = headwater.json(&["hold", "list", "default"]).await?;
+    ensure!(listed.to_string().contains("5 of 5 collections"), "{listed}");
+    for hold in listed[0]["holds"].as_array().into_iter().flatten() {
+        let number = hold["number"].to_string();
+        headwater
+            .json(&["hold", "release", "default", &number, "--yes"])
+            .await?;
+    }
     comes_back(&env, &headwater, &other).await.map(drop)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use headwater_cluster::Hold;
 use headwater_cluster::followers::{Following, age_s};
-use headwater_model::Ts;
+use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, Behind, EarlierLoss, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::orders::Orders;
@@ -24,6 +24,8 @@ const LAST_ENTRIES_WITHIN: Duration = Duration::from_secs(1);
 /// How long the heads get to look for losses in the last entries. A mass deletion is just what makes them lag.
 const WATCHED_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
+const AS_IS: &str =
+    "To keep all that the target has, promote it with --as-is and its connection string, and without --at and a store";
 
 /// A point in time, and what a user should know of it.
 #[derive(Default)]
@@ -65,7 +67,19 @@ pub(super) async fn choose(
     };
 
     let subject = sources.open(&orders.name, request).await?;
-    let mut point = resolve(&subject, request).await?;
+    let is_ahead = (subject.latest().await).is_ok_and(|end| following.at > Some(end));
+    let mut point = resolve(&subject, request).await.map_err(|mut error| {
+        if is_ahead && error.kind == RequestErrorKind::NotRestorable {
+            error.message = format!("{}. {AS_IS}", error.message.trim_end_matches('.'));
+        }
+        error
+    })?;
+    if is_ahead && let Some(reached) = following.at {
+        point.doubt = Some(format!(
+            "the target is at {reached}, and this backup ends earlier. This promotion deletes the target's later writes, of which \
+             it may have the only copy. {AS_IS}"
+        ));
+    }
     if let Some(at) = fixed.filter(|at| *at != point.at) {
         return Err(conflict(format!(
             "an interrupted promotion has begun to switch expiry on, so the point in time can no longer change; finish it with `--at {at}`"
@@ -129,6 +143,30 @@ async fn until_watched(sources: &dyn Sources, subject: &Subject, at: Ts) -> Resu
     )))
 }
 
+/// Explains why `latest` needs a decision.
+pub(in crate::daemon) fn after_a_loss(reason: &str, before: Ts, latest: Ts) -> String {
+    format!(
+        "`latest` lies after a loss: {}. Choose `--at {before}` for the last point in time before it, or `--at {latest}` to accept it",
+        reason.trim_end_matches('.')
+    )
+}
+
+/// Lets the backup catch up with the source once more, and opens it.
+pub(in crate::daemon) async fn confirmed(
+    sources: &dyn Sources,
+    name: &DeploymentName,
+    mut request: RestoreRequest,
+) -> Result<(Subject, Ts), String> {
+    request.at = At::Latest;
+    let present = sources.catch_up(name, &request).await;
+    let subject = sources.open(name, &request).await.map_err(|error| error.message)?;
+    let latest = subject.latest().await.map_err(|error| error.message)?;
+    match present.behind(latest) {
+        Some(behind) => Err(behind.to_string()),
+        None => Ok((subject, latest)),
+    }
+}
+
 /// Rejects a `latest` that needs a decision. `reached` is the target's point in time, and no user has accepted `loss`.
 fn judge_latest(
     latest: &Point,
@@ -138,16 +176,12 @@ fn judge_latest(
 ) -> Result<(), RequestError> {
     let at = latest.at;
     if let Some(loss) = loss.filter(|loss| loss.at != at) {
-        return Err(conflict(format!(
-            "`latest` lies after a loss: {}. Choose `--at {}` for the last point in time before it, or `--at {at}` to accept it",
-            loss.reason.trim_end_matches('.'),
-            loss.at
-        )));
+        return Err(conflict(after_a_loss(&loss.reason, loss.at, at)));
     }
     if let Some(reached) = reached.filter(|reached| *reached > at) {
         return Err(conflict(format!(
-            "the target is at {reached}, but this backup ends earlier. Use a store that reaches further, or discard the \
-             target's later changes with `--at {at}`"
+            "the target is at {reached}, but this backup ends earlier, at {at}. A promotion to that point in time would delete \
+             the target's later writes, of which it may have the only copy. {AS_IS}"
         )));
     }
 
@@ -198,6 +232,7 @@ mod tests {
             reason: "gone".to_owned(),
             placed_ms: 0,
             released_ms: None,
+            extent: None,
         };
 
         for reached in [20, 30, 40] {
