@@ -17,6 +17,13 @@ process.env.TZ = "Europe/Berlin";
 
 const range = (from: number, to: number) => ({ from: { t: from, i: 1 }, to: { t: to, i: 1 } });
 
+test("only a time ago counts by the clock of the source", () => {
+  const now = Date.parse("2026-11-22T10:00Z");
+  const read = (text: string) => parseInstant(text, "utc", now, -3_600_000);
+  assert.deepEqual(read("-15m"), { wall_clock: Date.parse("2026-11-22T08:45Z") });
+  assert.deepEqual(read("8:30"), { wall_clock: Date.parse("2026-11-22T08:30Z") });
+});
+
 test("times are read in the chosen zone, and a time of day is the last such one", () => {
   const now = Date.parse("2026-11-22T10:00Z");
   for (const [text, zone, wanted] of [

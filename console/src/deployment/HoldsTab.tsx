@@ -1,8 +1,7 @@
 import type { HoldView } from "../../generated/api";
 import { counted, spaced } from "../model/format";
-import { INSTANT_EXAMPLES, parseInstant, positionText } from "../model/instant";
+import { INSTANT_EXAMPLES, positionText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
-import { timeZone } from "../state/preferences";
 import { usePoll } from "../state/requests";
 import { deploymentLink } from "../state/route";
 import { DialogButton } from "../ui/actions";
@@ -27,16 +26,14 @@ export function HoldsTab() {
 }
 
 function Holds({ holds }: { holds: HoldView[] }) {
-  const { api, name, ofPresent } = useDeployment();
+  const { api, name, ofPresent, readInstant } = useDeployment();
   const keeps = (hold: HoldView) => `${counted(hold.snapshots, "snapshot")} and a window of ${hold.window_hours} h`;
   const place = (
     <DialogButton
       label="Place hold"
       right="operate"
       primary
-      onSubmit={({ text }) =>
-        ofPresent(api.placeHold({ at: parseInstant(text("at"), timeZone.value), reason: text("reason") || null }))
-      }
+      onSubmit={({ text }) => ofPresent(api.placeHold({ at: readInstant(text("at")), reason: text("reason") || null }))}
     >
       <Field label="Point in time" name="at" required defaultValue="latest" hint={`For example ${INSTANT_EXAMPLES}`} />
       <Field label="Reason" name="reason" />

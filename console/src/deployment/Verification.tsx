@@ -1,9 +1,7 @@
 import { useState } from "preact/hooks";
 import type { CheckKind, CheckState, VerifiedRestoreView } from "../../generated/api";
 import { counted, formatBytes, formatSpan } from "../model/format";
-import { parseInstant } from "../model/instant";
 import { useDeployment } from "../state/deployment";
-import { timeZone } from "../state/preferences";
 import { usePoll } from "../state/requests";
 import { DialogButton } from "../ui/actions";
 import type { FormValues } from "../ui/Form";
@@ -83,11 +81,10 @@ function VerifiedRestore({ of: { restore, ended, verdict, is_partial } }: { of: 
 }
 
 function StartButton({ member: replica_set }: { member: string }) {
-  const { api } = useDeployment();
+  const { api, readInstant } = useDeployment();
   const [kind, setKind] = useState<keyof typeof STARTABLE>("structure");
   function start({ text, checked }: FormValues) {
-    if (kind === "proof")
-      return api.verifyRestore({ replica_set, at: text("at") ? parseInstant(text("at"), timeZone.value) : null });
+    if (kind === "proof") return api.verifyRestore({ replica_set, at: text("at") ? readInstant(text("at")) : null });
     if (kind === "source")
       return api.check({ replica_set, source: true, data: checked("data"), dry_run: !checked("repair") });
     return api.check({ replica_set, data: kind === "data", snapshot: text("snapshot") || null });

@@ -8,14 +8,15 @@ export const INSTANT_EXAMPLES =
 export const DAY_MS = 86_400_000;
 const UNIT_MS: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: DAY_MS };
 
-export function parseInstant(typed: string, zone: Zone, now = Date.now()): At {
+/** `sourceAheadMs` is how far the source's clock is ahead of `now`. A time ago counts by that clock. */
+export function parseInstant(typed: string, zone: Zone, now = Date.now(), sourceAheadMs = 0): At {
   const text = typed.trim().replace(/, to its end$/, "");
   if (text === "latest") return "latest";
   if (/^\d{8}T\d{6}Z-\w+$/.test(text)) return { snapshot: text };
   const position = parsePosition(text, zone);
   if (position) return { position };
   const [, amount, unit = ""] = text.match(/^-(\d{1,5})([smhd])$/) ?? [];
-  if (amount) return { wall_clock: now - Number(amount) * (UNIT_MS[unit] ?? 0) };
+  if (amount) return { wall_clock: now + sourceAheadMs - Number(amount) * (UNIT_MS[unit] ?? 0) };
   if (/^\d\d?:\d\d(:\d\d)?$/.test(text)) {
     const today = now + offsetMs(now, zone);
     const on = (day: number) => parseTime(`${formatTime(day, "utc").slice(0, 10)} ${text}`, zone);

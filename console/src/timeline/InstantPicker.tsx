@@ -1,11 +1,10 @@
 import { ZoomIn, ZoomOut } from "lucide-preact";
 import { useState } from "preact/hooks";
-import type { Burst } from "../../generated/api";
+import type { At, Burst } from "../../generated/api";
 import { formatCount, formatPoint, type Moment, spaced, toMs } from "../model/format";
-import { INSTANT_EXAMPLES, parseInstant, positionText } from "../model/instant";
+import { INSTANT_EXAMPLES, positionText } from "../model/instant";
 import { fitted, isCovered, locate, type Viewport, ZOOM_LEVELS, zoomed } from "../model/viewport";
 import { useDeployment } from "../state/deployment";
-import { timeZone } from "../state/preferences";
 import { usePoll } from "../state/requests";
 import { Field } from "../ui/fields";
 import { Facts } from "../ui/layout";
@@ -44,6 +43,7 @@ export function InstantPicker(props: Props) {
 
 function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: number }) {
   const [moved, setViewport] = useState<Viewport>();
+  const { readInstant } = useDeployment();
   const restorable = [
     ...marks.ranges,
     ...marks.snapshots.flatMap(({ at, damaged }) => (at && !damaged ? { from: at, to: at } : [])),
@@ -57,7 +57,7 @@ function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: numbe
       now,
       ...(marks.ranges.length ? marks.ranges : restorable).flatMap(({ from, to }) => [toMs(from), toMs(to)]),
     ]);
-  const { moment, problem } = read(text, marks);
+  const { moment, problem } = read(text, marks, readInstant);
   const selected = moment === undefined ? undefined : toMs(moment);
   const burst = marks.bursts?.find(({ before }) => positionText(before) === text);
   const length = viewport[1] - viewport[0];
@@ -109,9 +109,13 @@ function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: numbe
   );
 }
 
-function read(text: string, { ranges, snapshots }: Marks): { moment?: Moment; problem?: string } {
+function read(
+  text: string,
+  { ranges, snapshots }: Marks,
+  readInstant: (text: string) => At,
+): { moment?: Moment; problem?: string } {
   try {
-    const moment = locate(parseInstant(text, timeZone.value), ranges, snapshots);
+    const moment = locate(readInstant(text), ranges, snapshots);
     return moment === undefined ? { problem: "The timeline has no such point in time." } : { moment };
   } catch (error) {
     return { problem: (error as Error).message };

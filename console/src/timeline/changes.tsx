@@ -3,9 +3,8 @@ import type { Burst, ChangesRequest, DocumentDiff, Selection } from "../../gener
 import { collect } from "../api/lines";
 import { DocumentView } from "../browse/DocumentView";
 import { counted, formatCount, formatSpan, spaced } from "../model/format";
-import { comparePositions, parseInstant, positionText } from "../model/instant";
+import { comparePositions, positionText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
-import { timeZone } from "../state/preferences";
 import { useLoad } from "../state/requests";
 import { deploymentLink } from "../state/route";
 import { Dialog } from "../ui/actions";
@@ -20,8 +19,9 @@ import { OperationBadge } from "./OperationBadge";
 const EXAMPLE_SECONDS = 5;
 
 export function ChangeSearch({ onSearch }: { onSearch: (request: ChangesRequest) => void }) {
+  const { readInstant } = useDeployment();
   function submit({ text, list }: FormValues) {
-    const instant = (name: string) => (text(name) ? parseInstant(text(name), timeZone.value) : null);
+    const instant = (name: string) => (text(name) ? readInstant(text(name)) : null);
     onSearch({
       since: instant("since"),
       until: instant("until"),
