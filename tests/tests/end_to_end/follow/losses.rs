@@ -179,3 +179,32 @@ async fn in_a_cluster_a_move_is_no_loss_and_drops_on_all_shards_add_up() -> Resu
     }
     until_paused(&headwater, id, "on all shards together").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has the tests that guard data"]
+async fn a_write_reaches_the_standby_although_the_other_members_write_nothing() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let silent = server("8.0").parameter("writePeriodicNoops", false);
+    let cluster = Cluster::start_with(&env, 2, silent).await?;
+    let mut router = cluster.router().await?;
+    router.create_database("shop", "sh0").await?;
+    router.run("shop", doc! { "create": "orders" }).await?;
+
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    protect(&headwater, &cluster.uri()).await?;
+    let target = env.replica_set(server(cluster.config().release())).await?;
+    follow(&headwater, &target.uri(), "").await?;
+
+    // A write of the servers themselves might carry one insert along.
+    for id in 1..=3 {
+        let insert = doc! { "insert": "orders", "documents": [{ "_id": id }] };
+        router.run("shop", insert).await?;
+        until("the insert to reach the target", || async {
+            Ok((count(target.client(), "shop", "orders").await? == id as u64).then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}
