@@ -1,6 +1,8 @@
 //! Calls the service over HTTP. Several addresses are tried in turn; a request goes to the next one only if it is a GET, or
 //! was certainly not carried out.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +48,9 @@ pub struct Access {
 pub struct Client {
     http: reqwest::Client,
     access: Access,
+    /// The index of the address that is tried first: the last one that has carried out a change. Another daemon may not have
+    /// heard of that change yet.
+    first: Arc<AtomicUsize>,
     /// Whether the service runs in this process, and so ends with the command.
     pub is_of_own_process: bool,
 }
@@ -80,6 +85,7 @@ impl Client {
         Ok(Client {
             http,
             access,
+            first: Arc::default(),
             is_of_own_process: false,
         })
     }
@@ -206,8 +212,12 @@ impl Client {
         let mut last_error =
             CommandError::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
         let services = &self.access.services;
-        for (number, service) in services.iter().enumerate() {
-            let has_next = number + 1 < services.len();
+        let first = self.first.load(Ordering::Relaxed);
+        for attempt in 0..services.len() {
+            let index = (first + attempt) % services.len();
+            let service = &services[index];
+            let has_next = attempt + 1 < services.len();
+
             // The releases are checked at each address, since nothing proves that all belong to one cluster.
             if !needs.is_empty() && !self.is_of_own_process {
                 match self.cluster_at(service, answer_deadline(has_next)).await {
@@ -238,7 +248,12 @@ impl Client {
             };
 
             last_error = match sent {
-                Ok(response) if response.status().is_success() => return Ok(response),
+                Ok(response) if response.status().is_success() => {
+                    if method != Method::GET {
+                        self.first.store(index, Ordering::Relaxed);
+                    }
+                    return Ok(response);
+                }
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => error_of(response).await,
                 Ok(response) => return Err(error_of(response).await),
 
@@ -389,7 +404,14 @@ mod tests {
     }
 
     async fn with_service<T>(ask: impl AsyncFnOnce(String) -> T) -> T {
-        let server = HttpServer::new(|| App::new().route("/{status}", web::get().to(said)));
+        with_answers(said, ask).await
+    }
+
+    async fn with_answers<T, F>(answer: fn(web::Path<u16>) -> F, ask: impl AsyncFnOnce(String) -> T) -> T
+    where
+        F: Future<Output = HttpResponse> + 'static,
+    {
+        let server = HttpServer::new(move || App::new().route("/{status}", web::to(answer)));
         let server = server.workers(1).disable_signals().bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", server.addrs()[0]);
         let server = server.run();
@@ -444,6 +466,23 @@ mod tests {
         with_service(async |url: String| {
             let error = client(&[&url, &down, &down]).get::<Vec<u8>>("/503").await.unwrap_err();
             assert_eq!((error.exit, error.message.as_str()), (Exit::Retry, "reason"));
+        })
+        .await;
+    }
+
+    #[actix_rt::test]
+    async fn the_daemon_that_has_taken_an_order_is_asked_for_it() {
+        // It cannot take the order, and has not heard of it yet.
+        let lagging = |path: web::Path<u16>| said(if *path == 200 { 503 } else { 404 }.into());
+        let able = |_| said(200.into());
+
+        with_answers(lagging, async |first: String| {
+            with_answers(able, async |second: String| {
+                let client = client(&[&first, &second]);
+                client.post::<_, Vec<u8>>("/200", &ORDER).await.unwrap();
+                assert_eq!(client.clone().get::<Vec<u8>>("/1").await.unwrap(), [1, 2]);
+            })
+            .await;
         })
         .await;
     }
