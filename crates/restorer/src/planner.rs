@@ -56,7 +56,7 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Rejects a restore after a loss that would bring no document, account or setting.
+    /// Rejects a restore after a loss that would bring nothing of what was asked for.
     pub fn require_contents(&self) -> Result<(), RequestError> {
         if self.is_futile {
             return Err(losses::nothing_left(&self.view));
@@ -274,8 +274,7 @@ async fn plan_once(
 
     let (at, time_doubt) = subject.resolve_time(&request.at).await?;
     let outline = outliner.outline_subject(subject, &at).await?;
-    let position = outline.plans.iter().map(|(_, plan)| plan.until).max();
-    let earlier_losses = losses::before(subject, &at, position.unwrap_or_default());
+    let earlier_losses = losses::before(subject, &at, &outline.plans).await?;
 
     let chosen = chosen(&*outline.source, request).await;
     let chosen = chosen.map_err(|error| losses::explain_choice(&earlier_losses, &*outline.source, request, error))?;
@@ -330,7 +329,7 @@ async fn plan_once(
 #[derive(PartialEq, Eq)]
 enum TrialOutcome {
     AsPlanned,
-    /// No document, account or setting.
+    /// Nothing of what was asked for.
     NoneAfterLoss,
 }
 
@@ -341,7 +340,7 @@ async fn try_contents(
     contents: &RestoreContents,
     view: &mut RestorePlanView,
 ) -> Result<TrialOutcome, RequestError> {
-    let needs_documents = !view.after_losses.is_empty() && contents.chosen.accounts.is_empty();
+    let needs_documents = !view.after_losses.is_empty() && !losses::brings_wanted_accounts(request, &contents.chosen);
     let mut filled = BTreeSet::new();
     if needs_documents {
         filled = losses::filled(request, &contents.chosen);

@@ -207,6 +207,20 @@ impl ReplicaSet {
         Ok(())
     }
 
+    /// Replaces the only member by an empty one with the same address, as happens to a container without a volume.
+    pub async fn lose_volume(&mut self) -> Result<()> {
+        let config = doc! { "_id": self.name(), "members": [{ "_id": 0, "host": self.members[0].address() }] };
+        let member = &mut self.members[0];
+        member.kill()?;
+        std::fs::remove_dir_all(member.data())?;
+        member.start_again().await?;
+
+        let admin = member.client().database("admin");
+        admin.run_command(doc! { "replSetInitiate": config }).await?;
+        wait_for_role(member, Role::Primary).await?;
+        self.reconnect().await
+    }
+
     /// Shuts a member down cleanly, restarts it, and waits for a primary.
     pub async fn restart_member(&mut self, number: usize) -> Result<()> {
         self.members[number].stop().await?;

@@ -39,7 +39,7 @@ pub async fn plan_point(subject: &Subject, request: &RestoreRequest) -> Result<F
 
     let mut view = view(request, &plans, &Chosen::default()).await?;
     view.time_doubt = time_doubt.map(|doubt| doubt.to_string());
-    view.after_losses = losses::before(subject, &request.at, view.at.into());
+    view.after_losses = losses::before(subject, &request.at, &plans).await?;
     view.rules = request.rules.as_ref().map(untried);
     if subject.is_cluster() {
         view.members = plans.iter().map(|(set, _)| set.id.clone()).collect();

@@ -325,13 +325,7 @@ async fn an_empty_server_that_replaces_the_source_is_not_followed() -> Result<()
     pair.follow("").await?;
     let wanted = pair.source_contents().await?;
 
-    let source = &mut pair.case.source;
-    let config = doc! { "_id": source.name(), "members": [{ "_id": 0, "host": source.member(0).address() }] };
-    let member = source.member_mut(0);
-    member.stop().await?;
-    std::fs::remove_dir_all(member.data())?;
-    member.start_again().await?;
-    run(member.client(), "admin", doc! { "replSetInitiate": config }).await?;
+    pair.case.source.lose_volume().await?;
     let is_copied = |set: &Value| set["incarnation"] == 2 && set["phase"] == "complete";
     pair.case
         .until_status("the copy of the empty server", is_copied)

@@ -8,7 +8,7 @@ use headwater_tests::until;
 use headwater_tests::verification::until_complete;
 use serde_json::Value;
 
-use crate::setup::case::{Case, count, fill, json, run, says};
+use crate::setup::case::{Case, count, fill, json, says};
 
 const AFTER_A_LOSS: &str = "this point in time lies after a loss";
 
@@ -29,13 +29,10 @@ async fn latest_does_not_restore_the_empty_server_that_replaced_a_lost_one() -> 
     fill(case.source.client(), "orders", 0..200).await?;
     case.protect().await?;
 
-    let config = doc! { "_id": case.source.name(), "members": [{ "_id": 0, "host": case.source.member(0).address() }] };
-    let member = case.source.member_mut(0);
-    member.stop().await?;
-    std::fs::remove_dir_all(member.data())?;
-    member.start_again().await?;
-    run(member.client(), "admin", doc! { "replSetInitiate": config }).await?;
-    case.source.reconnect().await?;
+    case.source.lose_volume().await?;
+    // A container creates its root user again.
+    case.run("admin", doc! { "createUser": "root", "pwd": "x", "roles": ["root"] })
+        .await?;
     let before = point_of_the_alert(&case).await?;
     case.until_status("the new incarnation", |set| set["incarnation"] == 2)
         .await?;
@@ -44,6 +41,12 @@ async fn latest_does_not_restore_the_empty_server_that_replaced_a_lost_one() -> 
     let to_source = ["--to-uri", &case.source.uri()];
     let rejection = [AFTER_A_LOSS, &format!("`--at {before}`"), "nothing was written"];
     says(&case.restore_at("latest", &to_source).await?, 8, &rejection)?;
+
+    let everything = [&to_source[..], &["--all-users", "--with-settings"]].concat();
+    let of_runbook = [&everything[..], &["--verify"]].concat();
+    says(&case.restore_at("latest", &of_runbook).await?, 8, &rejection)?;
+    let only_accounts = [&everything[..], &["--skip-collections", "--dry-run"]].concat();
+    says(&case.restore_at("latest", &only_accounts).await?, 0, &[AFTER_A_LOSS])?;
 
     // The console lists what a point in time has before it asks for a plan.
     let route = "POST /api/v1/deployments/default/namespaces";
@@ -139,4 +142,35 @@ async fn a_point_after_a_drop_names_the_one_before_it() -> Result<()> {
         "{plan}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_point_that_changes_prints_lies_before_the_loss() -> Result<()> {
+    let case = Case::new().await?;
+    fill(case.source.client(), "orders", 0..200).await?;
+    case.protect().await?;
+
+    // On a quiet server, the drop is the first entry of its second.
+    tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+    let dropped = case.run("shop", doc! { "drop": "orders" }).await?;
+    point_of_the_alert(&case).await?;
+
+    let changes = case.headwater.json(&["changes", "default"]).await?;
+    let mut rows = changes["bursts"]
+        .as_array()
+        .with_context(|| format!("{changes}"))?
+        .iter();
+    let drop = rows.find(|row| row["operation"] == "drop").context("no drop")?;
+    let before = format!("{},{}", drop["before"]["t"], drop["before"]["i"]);
+
+    let dry_run = ["--to-archive", "-", "--dry-run", "--output", "json"];
+    let plan = json(&case.restore_at(&before, &dry_run).await?)?;
+    ensure!(
+        plan["namespaces"][0]["documents"] == 200 && plan["after_losses"].is_null(),
+        "{before}: {plan}"
+    );
+
+    let first = dropped.get_timestamp("operationTime")?;
+    let first = format!("{},{}", first.time, first.increment);
+    says(&case.restore_at(&first, &dry_run).await?, 8, &[AFTER_A_LOSS])
 }
