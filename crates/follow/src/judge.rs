@@ -151,7 +151,7 @@ async fn exact(point: &Point, is_read: impl Fn(&Namespace) -> bool) -> Result<Ce
     for data in collections(point) {
         let mut documents = None;
         if is_read(&data.namespace) {
-            documents = Some(point.measure(data).await?.0.content.documents);
+            documents = Some(point.measure(data).await?.digest.content.documents);
         }
         census.add(&data.namespace, count(point, data, documents));
     }

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use crate::error::FollowError;
 use crate::follower::Watcher;
 use crate::owned::{Owned, State};
-use crate::point::Point;
+use crate::point::{Measured, Point};
 use crate::standby::{Claimed, Ledger, Update};
 
 /// Loads all that the ledger has as [`State::Loading`], from its cursor on. Returns remarks for users.
@@ -44,7 +44,7 @@ pub(crate) async fn load_new(
         if let Some(data) = &mut item.data
             && data.is_capped()
         {
-            let (digest, bytes) = point.measure(data).await?;
+            let Measured { digest, bytes, .. } = point.measure(data).await?;
             data.documents = digest.content.documents;
             data.bytes = bytes;
         }
@@ -104,7 +104,7 @@ pub(crate) async fn load_new(
 fn skip_unchosen_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
     for state in chosen.items.iter().flat_map(Item::state_collections) {
         if chosen.items.iter().all(|item| item.to != state) {
-            cursor.set(&state, Stage::Done { documents: 0, bytes: 0 });
+            cursor.set(&state, Stage::NOTHING_TO_LOAD);
         }
     }
     cursor
@@ -134,7 +134,7 @@ pub(crate) async fn complete(
     let mut cursor = skip_unchosen_state(Cursor::default(), chosen);
     for entry in owned.iter() {
         let stage = if entry.shape.form.is_view() || !entry.is_current() {
-            Stage::Done { documents: 0, bytes: 0 }
+            Stage::NOTHING_TO_LOAD
         } else {
             Stage::Counted {
                 documents: 0,

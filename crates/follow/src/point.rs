@@ -53,6 +53,14 @@ pub(crate) struct Followed {
     pub complete: Option<Item>,
 }
 
+/// What a read of a whole collection has found.
+pub(crate) struct Measured {
+    pub digest: Digest,
+    pub bytes: u64,
+    /// How many documents the reader has left out on purpose, if that is known.
+    pub passed_over: Option<u64>,
+}
+
 /// An opened point in time: the beginning or the end of a step.
 pub(crate) struct Point {
     pub position: Position,
@@ -197,8 +205,8 @@ impl Point {
         }
     }
 
-    /// Reads a whole collection, and returns its digest and its bytes.
-    pub async fn measure(&self, data: &PointInTimeCollection) -> Result<(Digest, u64), FollowError> {
+    /// Reads a whole collection.
+    pub async fn measure(&self, data: &PointInTimeCollection) -> Result<Measured, FollowError> {
         let measured = self.measure_in(&*self.source, data).await;
         if matches!(measured, Err(FollowError::Rejected(_))) {
             // The rules report damage as a rejection too. A read without them tells the two apart.
@@ -219,11 +227,7 @@ impl Point {
         }
     }
 
-    async fn measure_in(
-        &self,
-        source: &dyn Source,
-        data: &PointInTimeCollection,
-    ) -> Result<(Digest, u64), FollowError> {
+    async fn measure_in(&self, source: &dyn Source, data: &PointInTimeCollection) -> Result<Measured, FollowError> {
         let mut digest = Digest::new(data.is_capped());
         let mut bytes = 0;
         let mut rows = source.rows(data.uuid, None).await?;
@@ -231,7 +235,12 @@ impl Point {
             let batch = rows.next_batch().await?;
             self.require_unique_ids()?;
             if batch.is_empty() {
-                return Ok((digest, bytes));
+                let passed_over = rows.passed_over();
+                return Ok(Measured {
+                    digest,
+                    bytes,
+                    passed_over,
+                });
             }
             for row in batch {
                 digest.add(&row.doc);

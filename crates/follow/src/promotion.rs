@@ -8,11 +8,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_model::Ts;
 use headwater_model::readable::some_of;
+use headwater_point::census::{self, Census};
 use headwater_point::naming::{Item, Kind};
 use headwater_point::source::PointInTimeCollection;
 use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport, ReadBackVerdict};
 use headwater_restore::load::Loaded;
-use headwater_restore::read_back::{self, Findings};
+use headwater_restore::read_back::{self, Caveat, Findings, SentDocuments};
 use headwater_restorer::{Subject, report_validators};
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ use crate::error::FollowError;
 use crate::follower::Follower;
 use crate::mark::{Mark, Phase};
 use crate::owned::{Owned, State};
-use crate::point::Point;
+use crate::point::{Measured, Point};
 use crate::standby::{Update, Verdict};
 use crate::step::concurrently;
 use crate::{later_writes, loading, withheld};
@@ -209,7 +210,11 @@ impl Follower {
 
         let mut findings = Findings::default();
         let mut update = Update::default();
-        for (owned, found) in concurrently(reading).await? {
+        let mut uncounted = Vec::new();
+        for (owned, found, census) in concurrently(reading).await? {
+            if census == Census::Uncounted {
+                uncounted.push(found.name());
+            }
             update.owned.push(owned);
             findings.collections.push(found);
         }
@@ -217,6 +222,8 @@ impl Follower {
         findings.versions.insert(self.target.version().to_owned());
         findings.read_ms = began.elapsed().as_millis() as u64;
         findings.unchecked = self.outdated_collections();
+        uncounted.sort();
+        findings.unchecked.extend(Caveat::Uncounted.line(&uncounted));
 
         self.ledger.save(&self.target, update).await?;
         Ok(read_back::shortened(findings.report()))
@@ -227,9 +234,15 @@ impl Follower {
         point: &Point,
         item: &Item,
         data: &PointInTimeCollection,
-    ) -> Result<(Owned, CollectionReadBack), FollowError> {
-        let (digest, _) = point.measure(data).await?;
-        let difference = read_back::compare(&self.target.guarded, &self.target.plan_of(item).data, digest).await?;
+    ) -> Result<(Owned, CollectionReadBack, Census), FollowError> {
+        let Measured {
+            digest, passed_over, ..
+        } = point.measure(data).await?;
+        let census = census::compare(&*point.source, data, digest.content.documents, passed_over).await?;
+
+        let collection = self.target.plan_of(item).data;
+        let documents = SentDocuments::Of(&*point.source, data.uuid);
+        let difference = read_back::compare(&self.target.guarded, &collection, digest, Some(documents)).await?;
 
         let mut owned = self.ledger.owned[&item.to].clone();
         if difference.is_some() {
@@ -241,7 +254,7 @@ impl Follower {
             documents: digest.content.documents,
             difference,
         };
-        Ok((owned, found))
+        Ok((owned, found, census))
     }
 
     /// A line for each collection that the backup has stopped showing.

@@ -308,7 +308,7 @@ impl Step<'_> {
         };
         self.watcher.doing(&format!("comparing {name} with the backup"));
         let digest = match self.to.measure(data).await {
-            Ok((digest, _)) => digest,
+            Ok(measured) => measured.digest,
             // A lost block may be missing at every point in time, and must not make the whole standby useless. An `_id` on two
             // shards stays an error, since an earlier point in time avoids it.
             Err(FollowError::Backup(why)) if self.is_of_promotion && self.to.require_unique_ids().is_ok() => {
@@ -320,7 +320,7 @@ impl Step<'_> {
 
         let collection = self.target.plan_of(&self.to.followed[name].item).data;
         Ok(
-            match read_back::compare(&self.target.guarded, &collection, digest).await? {
+            match read_back::compare(&self.target.guarded, &collection, digest, None).await? {
                 None => Action::OnlyDefinitions,
                 Some(_) => Action::Reload,
             },

@@ -6,6 +6,7 @@
 //! * [`plan`]: which image and which part of the oplog give the requested instant (pure).
 //! * [`source`]: the interface through which everything below reads collections at that instant.
 //! * [`materialize`]: builds such a source from an image and the oplog after it.
+//! * [`census`]: whether a restore has sent as many documents as the backup has.
 //! * [`naming`]: what is restored and under which name (pure).
 //! * [`accounts`]: which users and roles are restored.
 //! * [`rules`]: filters and masks, as a source around a source.
@@ -27,6 +28,7 @@
 //! ```
 
 pub mod accounts;
+pub mod census;
 pub mod definitions;
 pub mod expiry;
 pub mod materialize;

@@ -542,6 +542,20 @@ impl Source for PointInTimeData {
         self.collections.clone()
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        // The descriptions follow the order of the head, which is that of the UUIDs.
+        let described = self
+            .collections
+            .binary_search_by_key(&uuid, |collection| collection.uuid);
+        if let Some(exact) = described.ok().and_then(|index| self.collections[index].exact_count()) {
+            return Ok(Some(exact));
+        }
+
+        // Some extents count nothing in advance.
+        let count = self.head.count(uuid).await.map_err(source_error)?;
+        Ok(count.is_exact.then_some(count.documents))
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let capped = self
             .head

@@ -138,12 +138,20 @@ impl Source for Skipping {
         self.source.collections()
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        self.source.stored_count(uuid).await
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let rows = self.source.rows(uuid, after).await?;
         Ok(if self.unneeded.contains(&uuid) {
             rows
         } else {
-            Box::new(SkippingRows { rows, source: self })
+            Box::new(SkippingRows {
+                rows,
+                source: self,
+                has_skipped: false,
+            })
         })
     }
 }
@@ -151,6 +159,7 @@ impl Source for Skipping {
 struct SkippingRows<'a> {
     rows: Box<dyn Rows + 'a>,
     source: &'a Skipping,
+    has_skipped: bool,
 }
 
 #[async_trait]
@@ -158,9 +167,16 @@ impl Rows for SkippingRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             match self.rows.next_batch().await {
-                Err(SourceError::Lost { range, .. }) => self.source.skipped.add(&self.source.shard, *range),
+                Err(SourceError::Lost { range, .. }) => {
+                    self.has_skipped = true;
+                    self.source.skipped.add(&self.source.shard, *range);
+                }
                 batch => return batch,
             }
         }
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        self.rows.passed_over().filter(|_| !self.has_skipped)
     }
 }

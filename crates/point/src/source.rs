@@ -12,6 +12,8 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::definitions;
 
+pub use headwater_head::loss::shown_id;
+
 /// One collection of the backup at the instant that is restored.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PointInTimeCollection {
@@ -61,6 +63,11 @@ impl PointInTimeCollection {
             options,
             Vec::new(),
         )
+    }
+
+    /// The number of its documents, unless that is an estimate.
+    pub fn exact_count(&self) -> Option<u64> {
+        (!self.is_estimate).then_some(self.documents)
     }
 
     /// Whether the order of its documents is part of its data.
@@ -169,6 +176,19 @@ pub enum SourceError {
         /// What is wrong with the block.
         cause: String,
     },
+    /// Another number of documents was read than the backup has counted.
+    #[error(
+        "{sent} documents of {namespace} were sent, but the backup has {expected}. This is damage, or a bug to report: run \
+         `headwater verify data NAME --full`, and try another point in time"
+    )]
+    Miscounted {
+        /// The collection.
+        namespace: Namespace,
+        /// How many documents were sent.
+        sent: u64,
+        /// How many the backup has, without those that were left out on purpose.
+        expected: u64,
+    },
     /// The store does not answer or is full. Reading can continue once that has changed.
     #[error("the backup cannot be read at present: {0}")]
     Away(String),
@@ -208,6 +228,12 @@ pub trait Rows: Send {
     /// The next documents. An empty batch means the end of the collection. After [`SourceError::Lost`], the rows of one
     /// replica set go on behind that range.
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError>;
+
+    /// How many stored documents it has left out on purpose so far, such as orphans or those that a filter rejects. `None` once
+    /// it has skipped a lost range, whose size is unknown.
+    fn passed_over(&self) -> Option<u64> {
+        Some(0)
+    }
 }
 
 /// All collections at one instant.
@@ -223,6 +249,9 @@ pub trait Source: Send + Sync {
     fn filter(&self) -> NamespaceFilter {
         NamespaceFilter::default()
     }
+
+    /// How many documents of a collection are stored, with those that its reader passes over; `None` without an exact count.
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError>;
 
     /// The documents of a collection after the given key, or from the first.
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError>;
@@ -323,10 +352,15 @@ impl InMemoryCollections {
     const BATCH: usize = 100;
 
     /// Adds a collection with its documents in their order.
-    pub fn with(mut self, mut collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
+    pub fn with(self, mut collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
         collection.documents = documents.len() as u64;
         collection.is_partial = false;
         collection.bytes = documents.iter().map(|document| document.len() as u64).sum();
+        self.with_described(collection, documents)
+    }
+
+    /// The same for a collection that has its count and size already.
+    pub fn with_described(mut self, collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
         self.collections.push((collection, documents));
         self
     }
@@ -359,6 +393,12 @@ impl Source for InMemoryCollections {
             .iter()
             .map(|(collection, _)| collection.clone())
             .collect()
+    }
+
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        let mut all = self.collections.iter().map(|(collection, _)| collection);
+        let collection = all.find(|collection| collection.uuid == uuid);
+        Ok(collection.ok_or(SourceError::Unknown(uuid))?.exact_count())
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {

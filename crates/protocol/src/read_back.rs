@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Position;
 
+/// How a remark of a restore begins that belongs into [`ReadBackReport::unchecked`]. A daemon tells the command that verifies a
+/// data directory this way what it could not check.
+pub const UNCHECKED: &str = "unchecked: ";
+
 /// Where the data of a verified restore come from, for an audit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -6,11 +6,13 @@
 //!    load knows which collections are its own, and rejects those that another client created meanwhile instead of dropping them.
 //! 3. Documents are written into collections without secondary indexes, several collections and batches at once. Capped
 //!    collections take one batch after the other, because their order is part of the data.
-//! 4. Each collection is counted, or read back, before its indexes are built and its expiry is switched on: a TTL index or
-//!    `expireAfterSeconds` makes the server delete old documents within a minute, as it would have at the source.
-//! 5. Its definitions are verified, and only then it replaces the collection that the target has.
+//! 4. Each collection is counted before its indexes are built and its expiry is switched on: a TTL index or
+//!    `expireAfterSeconds` makes the server delete old documents within a minute, as it would have at the source. For the same
+//!    reason such a collection is read back now, and any other after its indexes.
+//! 5. It is confirmed (see `confirm`) and its definitions are verified. Only then it replaces the collection that the target has.
 //!    Its search indexes follow at once.
 //! 6. Views follow; settings, users and roles come last, so that no application works on half a database.
+//! 7. All collections are confirmed again, also those of earlier rounds and attempts.
 //!
 //! An error of one collection costs only that one: the others are completed, and the error lists the state of each.
 //!
@@ -23,6 +25,7 @@ mod address;
 mod advice;
 pub mod batch;
 mod compare;
+mod confirm;
 pub mod create;
 mod create_items;
 mod cursor;
@@ -223,7 +226,7 @@ async fn load_unboxed(
     mut cursor: Cursor,
     observer: &dyn Observer,
 ) -> Result<Loaded, LoadError> {
-    let resumed = cursor != Cursor::default();
+    cursor.note_interruption();
     let (documents, bytes) = cursor.amount();
     observer.progress(Step::Preparing, documents, bytes);
 
@@ -235,6 +238,7 @@ async fn load_unboxed(
     remarks.extend(survey.leftovers_remark(chosen));
 
     // Only the first attempt can list the target's search indexes, since they vanish with the replaced collections.
+    let resumed = cursor != Cursor::default();
     if !resumed {
         let endangered = Endangered::at(target, &survey, chosen, settings).await?;
         remarks.extend(endangered.doubt().map(|doubt| format!("it is not known {doubt}")));
@@ -278,6 +282,31 @@ async fn load_unboxed(
     }
 
     load.finish(chosen, search, remarks).await
+}
+
+/// Confirms the collections of a load that has ended with `cursor`, for a caller that has done other work since.
+pub(crate) async fn confirm_again(
+    source: &dyn Source,
+    chosen: &Chosen,
+    target: &Target,
+    settings: &Settings,
+    cursor: Cursor,
+    observer: &dyn Observer,
+) -> Result<(), LoadError> {
+    let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
+    let load = Load {
+        source,
+        target,
+        settings,
+        features: survey.features,
+        survey: &survey,
+        writers: Semaphore::new(0),
+        resumed: true,
+        items: schedule(chosen, &survey, settings, &cursor).items,
+        progress: ProgressStore::new(cursor, observer),
+        outcomes: Outcomes::default(),
+    };
+    load.require_all().await
 }
 
 /// Enters the name of every collection and view in the cursor. The result knows which of these names are free.
@@ -357,6 +386,9 @@ impl Load<'_> {
             .await?;
 
         self.progress.step(Step::Verifying);
+        self.for_each_item(round, Step::Verifying, |item, plan| self.read_back(item, plan))
+            .await?;
+        self.confirm(round).await?;
         self.for_each_item(round, Step::Verifying, |item, plan| self.verify(item, plan))
             .await?;
         if self.settings.drop {
@@ -420,6 +452,24 @@ impl Load<'_> {
     where
         F: Future<Output = Result<(), LoadError>>,
     {
+        let is_open = |index: &usize| {
+            let to = &self.items[*index].0.to;
+            !matches!(self.progress.stage(to), Some(Stage::Done { .. })) && !self.outcomes.has_failed(to)
+        };
+        let open = Vec::from_iter(item_indexes.iter().copied().filter(is_open));
+        self.for_each(&open, step, act).await
+    }
+
+    /// Runs `act` for all the given items, several at once.
+    async fn for_each<'s, F>(
+        &'s self,
+        item_indexes: &[usize],
+        step: Step,
+        act: impl Fn(&'s Item, &'s CreatePlan) -> F,
+    ) -> Result<(), LoadError>
+    where
+        F: Future<Output = Result<(), LoadError>>,
+    {
         let mut waiting = item_indexes.iter();
         let mut running = FuturesUnordered::new();
         let mut outcome = Ok(());
@@ -430,11 +480,8 @@ impl Load<'_> {
                 && let Some(index) = waiting.next()
             {
                 let (item, plan) = &self.items[*index];
-                let is_done = matches!(self.progress.stage(&item.to), Some(Stage::Done { .. }));
-                if !is_done && !self.outcomes.has_failed(&item.to) {
-                    let acting = act(item, plan);
-                    running.push(async move { self.isolate_error(Some(&item.to), step, acting.await) });
-                }
+                let acting = act(item, plan);
+                running.push(async move { self.isolate_error(Some(&item.to), step, acting.await) });
             }
 
             match running.next().await {
@@ -485,36 +532,43 @@ impl Load<'_> {
         }
     }
 
-    /// Saves the cursor, and compares what was written with the plan. Fails if any part has failed.
+    /// Confirms all collections, and saves the cursor. Fails if any part has failed, now or before.
+    async fn require_all(&self) -> Result<(), LoadError> {
+        self.confirm(&Vec::from_iter(0..self.items.len())).await?;
+        self.progress.persist().await?;
+        let Some((step, first)) = self.outcomes.first_error() else {
+            return Ok(());
+        };
+
+        self.progress.step(step);
+        let named = self.items.iter().filter(|(item, _)| item.kind != Kind::AuthSchema);
+        let stages = named.map(|(item, plan)| (&item.to, self.visible_stage(item, plan)));
+        Err(LoadError::Partial {
+            first: Box::new(first),
+            states: self.outcomes.states(stages),
+        })
+    }
+
+    /// Compares what was written with the plan. Fails if any part has failed.
     async fn finish(
         self,
         chosen: &Chosen,
         search: SearchIndexes,
         mut remarks: Vec<String>,
     ) -> Result<Loaded, LoadError> {
-        self.progress.persist().await?;
-        if let Some((step, first)) = self.outcomes.first_error() {
-            self.progress.step(step);
-            let named = self.items.iter().filter(|(item, _)| item.kind != Kind::AuthSchema);
-            let stages = named.map(|(item, plan)| (&item.to, self.visible_stage(item, plan)));
-            let states = self.outcomes.states(stages);
-            return Err(LoadError::Partial {
-                first: Box::new(first),
-                states,
-            });
-        }
+        let names = names_in(self.target, &databases(chosen)).await?;
+        self.require_all().await?;
 
         let mut collections = Vec::new();
         let mut written = Written::default();
         let mut left_out = self.progress.left_out();
-        let names = names_in(self.target, &databases(chosen)).await?;
         for (item, plan) in &self.items {
             remarks.extend(plan.remarks.iter().cloned());
             if self.progress.is_left_out(&item.to.to_string()) {
                 continue;
             }
             // Its indexes or accounts were compared with the target's before it was done.
-            let Some(Stage::Done { documents, bytes }) = self.progress.stage(&item.to) else {
+            let Some(Stage::Done { documents, bytes, .. }) = self.progress.stage(&item.to) else {
                 continue;
             };
             if !needs_a_name(item) || item.is_view_on_buckets() || names.contains(&item.to) {

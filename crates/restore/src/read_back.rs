@@ -2,6 +2,9 @@
 //!
 //! The sender's digest is taken after rules, renames and the merging of shards, so the comparison knows none of them.
 
+mod caveat;
+mod culprits;
+
 use std::collections::BTreeSet;
 
 use bson::doc;
@@ -15,6 +18,9 @@ use mongodb::options::{ReadPreference, SelectionCriteria};
 
 use crate::load::data_collection::DataCollection;
 use crate::load::{LoadError, Target};
+
+pub use caveat::Caveat;
+pub use culprits::{Fingerprints, SentDocuments};
 
 /// The digest of the documents of one collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +42,7 @@ impl Digest {
 
     /// Adds the next document.
     pub fn add(&mut self, document: &[u8]) {
-        let fingerprint = Layout::Indexed.fingerprint(document);
+        let fingerprint = fingerprint(document);
         if self.is_ordered {
             self.content.append(fingerprint);
         } else {
@@ -53,7 +59,7 @@ impl Digest {
         let sent = self.content.documents;
         let held = found.content.documents;
         Some(if held != sent {
-            format!("it holds {held} documents, but {sent} were sent")
+            other_count(held, sent)
         } else if self.is_ordered {
             "its documents have other contents or another order than those that were sent".to_owned()
         } else {
@@ -62,25 +68,90 @@ impl Digest {
     }
 }
 
-/// Reads every document of a collection, and returns how they differ from those that were sent.
-pub async fn compare(target: &Target, data: &DataCollection, sent: Digest) -> Result<Option<String>, LoadError> {
-    let found = target.retrying(|| read(target, data, sent.is_ordered)).await;
-    let found = found.map_err(|error| target.error(&format!("find in {}", data.name), &error))?;
-    Ok(sent.difference(&found))
+/// The difference of a collection that has another number of documents.
+pub(crate) fn other_count(held: u64, sent: u64) -> String {
+    format!("it holds {held} documents, but {sent} were sent")
 }
 
-/// Hashes the documents within the server's replies, without copying or decoding them.
-async fn read(target: &Target, data: &DataCollection, is_ordered: bool) -> Result<Digest, Error> {
+/// Whether a document has other fields before its `_id`. `applyOps` can store it so, but an insert moves `_id` to the front.
+pub(crate) fn has_late_id(document: &[u8]) -> bool {
+    // The name of the first field follows the length of the document and the type of that field.
+    document.get(5..9) != Some(b"_id\0") && raw::id_of(document).is_ok()
+}
+
+/// The hash of a document as a server stores it.
+fn fingerprint(document: &[u8]) -> u64 {
+    if !has_late_id(document) {
+        return Layout::Indexed.fingerprint(document);
+    }
+
+    let (ids, others): (Vec<_>, Vec<_>) = raw::elements(document)
+        .flatten()
+        .partition(|field| field.name == b"_id");
+    let mut stored = document[..4].to_vec();
+    for field in ids.into_iter().chain(others) {
+        raw::name(&mut stored, field.kind, field.name);
+        stored.extend_from_slice(field.value);
+    }
+    stored.push(0);
+    Layout::Indexed.fingerprint(&stored)
+}
+
+/// Reads every document of a collection, and returns how they differ from those that were sent. With `documents`, a difference
+/// is searched for its first `_id`s, which reads both sides up to twice more.
+pub async fn compare(
+    target: &Target,
+    data: &DataCollection,
+    sent: Digest,
+    documents: Option<SentDocuments<'_>>,
+) -> Result<Option<String>, LoadError> {
+    let found = fold(target, data, || Digest::new(sent.is_ordered), Digest::add).await?;
+    let Some(difference) = sent.difference(&found) else {
+        return Ok(None);
+    };
+
+    // Rules may hide an `_id`, and an empty collection lacks all of them.
+    let has_ids_to_name = !target.withholds_messages && found.content.documents > 0;
+    let Some(documents) = documents.filter(|_| has_ids_to_name) else {
+        return Ok(Some(difference));
+    };
+
+    let total = sent.content.documents + found.content.documents;
+    Ok(Some(match culprits::name(target, data, documents, total).await {
+        Ok(Some(culprits)) => format!("{difference} ({culprits})"),
+        Ok(None) => difference,
+        // The difference is the result, whatever goes wrong afterwards.
+        Err(error) => format!("{difference} (the search for their _ids failed: {error})"),
+    }))
+}
+
+/// Adds every document of a collection to a new state. After a temporary error, it begins again with another one.
+async fn fold<T: Send>(
+    target: &Target,
+    data: &DataCollection,
+    new: impl Fn() -> T + Sync,
+    add: fn(&mut T, &[u8]),
+) -> Result<T, LoadError> {
+    let folded = target.retrying(|| fold_once(target, data, new(), add)).await;
+    folded.map_err(|error| target.error(&format!("find in {}", data.name), &error))
+}
+
+/// Takes the documents from the server's replies, without copying or decoding them.
+async fn fold_once<T>(
+    target: &Target,
+    data: &DataCollection,
+    mut state: T,
+    add: fn(&mut T, &[u8]),
+) -> Result<T, Error> {
     // The defaults of the server or the connection string must neither limit the scan nor show it an older state.
     let find = doc! {
         "find": &data.name.coll, "hint": { "$natural": 1 }, "readConcern": { "level": "local" }, "maxTimeMS": 0,
     };
-    let mut digest = Digest::new(is_ordered);
     if target.transport.is_some() {
         for document in target.documents(&data.name.db, data.reading(find)).await? {
-            digest.add(document.as_bytes());
+            add(&mut state, document.as_bytes());
         }
-        return Ok(digest);
+        return Ok(state);
     }
 
     let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
@@ -94,10 +165,10 @@ async fn read(target: &Target, data: &DataCollection, is_ordered: bool) -> Resul
     while let Some(reply) = replies.try_next().await? {
         for document in raw::elements(reply.doc_slices()?.as_bytes()) {
             let document = document.map_err(|error| Error::custom(error.to_string()))?;
-            digest.add(document.value);
+            add(&mut state, document.value);
         }
     }
-    Ok(digest)
+    Ok(state)
 }
 
 /// What was read back so far, from one server or several.
@@ -195,6 +266,15 @@ mod tests {
         let kept: ReadBackReport = serde_json::from_str(&json).unwrap();
         assert_eq!((kept.collections_read, kept.documents), (10_000, 20_000));
         assert!(kept.collections.len() > 300 && kept.differences()[0].starts_with("shop.c9000: €"));
+    }
+
+    #[test]
+    fn only_the_place_of_the_id_is_no_difference() {
+        let of = |document: bson::Document| fingerprint(&bson::serialize_to_vec(&document).unwrap());
+        let stored = of(doc! { "_id": 77, "a": 1, "b": 2 });
+        assert_eq!(of(doc! { "a": 1, "_id": 77, "b": 2 }), stored);
+        assert_eq!(of(doc! { "a": 1, "b": 2, "_id": 77 }), stored);
+        assert_ne!(of(doc! { "b": 2, "a": 1, "_id": 77 }), stored);
     }
 
     #[test]

@@ -35,7 +35,7 @@ use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::server_settings::{PARAMETERS, copy_parameters};
 use crate::load::target::{first_batch, majority};
-use crate::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
+use crate::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, confirm_again, load};
 use crate::reconcile::reconcile;
 
 use cluster::ClusterLoad;
@@ -109,6 +109,21 @@ pub async fn rebuild(
         &config_observer,
     );
     loaded = merge_results(loaded, config_load.await?);
+
+    // The first shard may have been loaded hours ago. Once it has joined, only routers may be asked.
+    for (owned, chosen) in &old.shards {
+        let shard = owned.shard();
+        let observer = progress.of_shard(shard);
+        confirm_again(
+            owned,
+            chosen,
+            target_of(new, shard)?,
+            &settings,
+            progress.cursor_of(shard),
+            &observer,
+        )
+        .await?;
+    }
 
     progress.step(Step::Indexes);
     tables::write(&old.catalog, &new.config, &members, &mut loaded).await?;

@@ -7,6 +7,7 @@ use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_point::skipping::Skipped;
 use headwater_protocol::admin::Topology;
 use headwater_protocol::error::RequestError;
+use headwater_protocol::read_back::UNCHECKED;
 pub(super) use headwater_restore::dbpath::with_pauses;
 use headwater_restore::dbpath::{Frames, Sender};
 
@@ -36,15 +37,19 @@ pub(super) async fn send(
 ) -> Result<(Vec<String>, Vec<String>), RequestError> {
     let term = newest_term(&set.ctx.control.state(), set.id.deployment());
     let mut sender = Sender::new(frames, stored.view.at, term);
-    if let Topology::Cluster(new) = topology {
+    let of_rules = if let Topology::Cluster(new) = topology {
         let (old, _) = old_cluster(set, id, restore, skipped).await?;
         sender.cluster(&old, set.id.set(), new).await?;
-        return sender.finish().await;
-    }
+        Vec::new()
+    } else {
+        let opened = source_of(set, id, restore, skipped).await?;
+        sender.single(&*opened.source, &opened.chosen, topology).await?;
+        opened.conclude_rules().await?
+    };
 
-    let opened = source_of(set, id, restore, skipped).await?;
-    sender.single(&*opened.source, &opened.chosen, topology).await?;
-    let of_rules = opened.conclude_rules().await?;
+    // The command gives the verdict, and reads this remark for it. It comes first, since a long list is cut.
+    let unchecked = sender.unchecked().filter(|_| stored.request.verify);
+    let for_verdict = Vec::from_iter(unchecked.map(|line| format!("{UNCHECKED}{line}")));
     let (left_out, remarks) = sender.finish().await?;
-    Ok((left_out, [of_rules, remarks].concat()))
+    Ok((left_out, [for_verdict, of_rules, remarks].concat()))
 }

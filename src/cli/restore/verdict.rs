@@ -4,7 +4,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::{RestoreState, RestoreView};
-use headwater_protocol::read_back::{ReadBackReport, ReadBackVerdict};
+use headwater_protocol::read_back::{ReadBackReport, ReadBackVerdict, UNCHECKED};
 use headwater_restore::read_back::shortened;
 
 use super::text::abbreviate_list;
@@ -20,7 +20,13 @@ pub fn differs(restore: &RestoreView) -> bool {
 }
 
 /// Gives a restore the report on its data directories, and tells the daemons. The verdict holds even if they cannot be told.
-pub(super) async fn record(client: &Client, restore: &mut RestoreView, report: ReadBackReport) {
+pub(super) async fn record(client: &Client, restore: &mut RestoreView, mut report: ReadBackReport) {
+    let of_daemon = restore
+        .remarks
+        .iter()
+        .filter_map(|remark| remark.strip_prefix(UNCHECKED));
+    report.unchecked.extend(of_daemon.map(str::to_owned));
+
     let path = format!("/api/v1/restores/{}/verification", restore.id);
     let recorded: Outcome<RestoreView> = client.post_idempotent(&path, &shortened(report.clone())).await;
     match recorded {
@@ -30,6 +36,7 @@ pub(super) async fn record(client: &Client, restore: &mut RestoreView, report: R
             .push(format!("`verify status` will not show this restore: {}", error.message)),
     }
 
+    restore.remarks.retain(|remark| !remark.starts_with(UNCHECKED));
     if report.verdict == ReadBackVerdict::Differs {
         restore.state = RestoreState::Failed;
     }

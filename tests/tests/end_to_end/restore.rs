@@ -5,6 +5,7 @@ mod after_a_loss;
 mod clocks;
 mod definitions;
 mod dependencies;
+mod disturbed;
 mod dumps;
 mod encrypted_fields;
 mod every_target;

@@ -17,6 +17,7 @@ use headwater_protocol::admin::REPEATED_ID;
 use super::Table;
 use super::catalog::{Catalog, Part, Resolved};
 use super::owned::owned_rows;
+use crate::census;
 use crate::naming::is_setting;
 use crate::skipping::Skipped;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
@@ -110,6 +111,15 @@ impl Source for Merged {
             .collect()
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        let resolved = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
+        let mut sum = Some(0);
+        for part in &resolved.parts {
+            sum = census::add(sum, part.data.stored_count(part.collection.uuid).await?);
+        }
+        Ok(sum)
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let resolved = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
         let name = &resolved.definition.namespace;
@@ -141,6 +151,7 @@ impl Source for Merged {
                 table,
                 unopened,
                 current: None,
+                passed_over_before: Some(0),
             }));
         }
 
@@ -160,6 +171,7 @@ impl Source for Merged {
             readers,
             next: BinaryHeap::new(),
             last: None,
+            repeats_left_out: 0,
         }))
     }
 }
@@ -170,6 +182,8 @@ struct ByShard<'a> {
     /// The parts that are not opened yet, each with its number and the key after which it is read.
     unopened: std::vec::IntoIter<(u16, &'a Part<dyn Source>, Option<Bytes>)>,
     current: Option<(u16, Box<dyn Rows + 'a>)>,
+    /// What the readers before the current one have passed over.
+    passed_over_before: Option<u64>,
 }
 
 #[async_trait]
@@ -188,8 +202,15 @@ impl Rows for ByShard<'_> {
             let Some((number, part, after)) = self.unopened.next() else {
                 return Ok(Vec::new());
             };
-            self.current = Some((number, owned_rows(part, self.table, after).await?));
+            let rows = owned_rows(part, self.table, after).await?;
+            self.passed_over_before = self.passed_over();
+            self.current = Some((number, rows));
         }
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        let of_current = self.current.as_ref().map_or(Some(0), |(_, rows)| rows.passed_over());
+        census::add(self.passed_over_before, of_current)
     }
 }
 
@@ -207,6 +228,7 @@ struct ByKey<'a> {
     to_refill: Vec<usize>,
     /// The key of the last document that can displace others with the same `_id`.
     last: Option<Bytes>,
+    repeats_left_out: u64,
 }
 
 /// Reads the part of one shard.
@@ -300,11 +322,18 @@ impl Rows for ByKey<'_> {
             if can_displace {
                 self.last = Some(key.clone());
             }
-            if !(follows_twin && matches!(self.repeats, Repeats::LeftOut(_))) {
+            if follows_twin && matches!(self.repeats, Repeats::LeftOut(_)) {
+                self.repeats_left_out += 1;
+            } else {
                 batch.push(prefix_member_number(self.readers[reader].number, Row { key, doc }));
             }
         }
         Ok(batch)
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        let of_readers = self.readers.iter().map(|reader| reader.rows.passed_over()).sum();
+        census::add(of_readers, Some(self.repeats_left_out))
     }
 }
 

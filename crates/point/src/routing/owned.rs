@@ -9,6 +9,7 @@ use headwater_model::CollectionUuid;
 
 use super::Table;
 use super::catalog::{Catalog, Part};
+use crate::census;
 use crate::source::{InMemoryCollections, PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// One shard of a new cluster: its parts under the names that the cluster gave them, and its own `admin` database. A new shard
@@ -46,7 +47,11 @@ impl Owned {
 
         for (name, resolved) in &catalog.collections {
             let empty = |definition: &PointInTimeCollection| {
-                let empty = InMemoryCollections::default().with(definition.clone(), Vec::new());
+                let definition = PointInTimeCollection {
+                    is_estimate: false,
+                    ..definition.clone()
+                };
+                let empty = InMemoryCollections::default().with(definition, Vec::new());
                 let collection = empty.collections().remove(0);
                 part(Arc::new(empty), collection)
             };
@@ -81,6 +86,11 @@ impl Source for Owned {
         parts.map(|(part, _)| part.collection.clone()).collect()
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        let (part, _) = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
+        part.data.stored_count(part.collection.uuid).await
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let (part, table) = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
         owned_rows(part, table.as_deref(), after).await
@@ -95,7 +105,12 @@ pub(super) async fn owned_rows<'a>(
 ) -> Result<Box<dyn Rows + 'a>, SourceError> {
     let rows = part.data.rows(part.collection.uuid, after).await?;
     Ok(match table {
-        Some(table) => Box::new(OwnedRows { rows, table, part }),
+        Some(table) => Box::new(OwnedRows {
+            rows,
+            table,
+            part,
+            orphans: 0,
+        }),
         None => rows,
     })
 }
@@ -104,6 +119,8 @@ struct OwnedRows<'a> {
     rows: Box<dyn Rows + 'a>,
     table: &'a Table,
     part: &'a Part<dyn Source>,
+    /// How many documents so far belong to other shards.
+    orphans: u64,
 }
 
 #[async_trait]
@@ -121,11 +138,17 @@ impl Rows for OwnedRows<'_> {
                 let owner = self.table.owner(&row.doc).map_err(malformed)?;
                 if owner == Some(&self.part.shard) {
                     owned.push(row);
+                } else {
+                    self.orphans += 1;
                 }
             }
             if !owned.is_empty() {
                 return Ok(owned);
             }
         }
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        census::add(self.rows.passed_over(), Some(self.orphans))
     }
 }

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::doubts::{RuleRun, Tally};
 use super::gridfs::{FILES_ID, FileId};
 use super::set::{Action, RuleSet};
+use crate::census;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// The message that replaces an error of the query language, since that may quote a value which the rules must hide.
@@ -58,6 +59,11 @@ impl Ruled {
     pub fn affects(&self, uuid: CollectionUuid) -> bool {
         let applied = self.rules.collections.get(&uuid);
         applied.is_some_and(|applied| !matches!(applied.action, Action::Keep))
+    }
+
+    fn empties(&self, uuid: CollectionUuid) -> bool {
+        let applied = self.rules.collections.get(&uuid);
+        applied.is_some_and(|applied| matches!(applied.action, Action::Empty))
     }
 
     /// What the rules make of one document; `None` if they leave it out. A GridFS chunk is not checked against its file.
@@ -203,13 +209,15 @@ impl Source for Ruled {
         all
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        if self.empties(uuid) {
+            return Ok(Some(0));
+        }
+        self.source.stored_count(uuid).await
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
-        if self
-            .rules
-            .collections
-            .get(&uuid)
-            .is_some_and(|applied| matches!(applied.action, Action::Empty))
-        {
+        if self.empties(uuid) {
             return Ok(Box::new(NoRows));
         }
         match self.open(uuid, after.clone()).await? {
@@ -358,5 +366,10 @@ impl Rows for RuledRows<'_> {
             }
         }
         Ok(Vec::new())
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        let rejected = self.run.tally.read - self.run.tally.kept;
+        census::add(self.rows.passed_over(), Some(rejected))
     }
 }

@@ -1,5 +1,6 @@
 //! Sends the collections of directories, one after the other.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,12 +11,14 @@ use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Definition, Seed, term_after};
 use headwater_host::stall::excused;
 use headwater_point::accounts::should_restore;
+use headwater_point::census::{self, Census};
 use headwater_point::naming::{Chosen, Item};
 use headwater_point::source::{Row, Rows, Source, SourceError};
 use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::error::RequestError;
 
 use super::contents::{Compatibility, Contents, Documents};
+use crate::read_back::Caveat;
 use crate::reconcile::reconcile;
 
 /// Collections whose first documents are read at once, so that small ones do not each wait for the store. A capped one
@@ -45,6 +48,8 @@ pub struct Sender {
     term: i64,
     pub(super) left_out: Vec<String>,
     pub(super) remarks: Vec<String>,
+    /// The collections of which the backup has no exact count.
+    uncounted: BTreeSet<String>,
 }
 
 /// A collection whose first documents are read.
@@ -52,16 +57,16 @@ struct OpenCollection<'a> {
     definition: Definition,
     batch: Vec<Row>,
     rest: Option<Box<dyn Rows + 'a>>,
-    /// The item, if it holds users or roles. Only the chosen ones among them are sent.
-    accounts: Option<&'a Item>,
+    /// Where it comes from, if it is a collection of the backup.
+    origin: Option<(&'a dyn Source, &'a Item)>,
 }
 
 async fn open(definition: Definition, documents: Documents<'_>) -> Result<OpenCollection<'_>, SourceError> {
     let mut batch = Vec::new();
-    let mut accounts = None;
+    let mut origin = None;
     let mut rest: Option<Box<dyn Rows>> = match documents {
         Documents::Item(source, item) => {
-            accounts = item.is_account().then_some(item);
+            origin = Some((source, item));
             Some(source.rows(definition.uuid, None).await?)
         }
         Documents::Table(rows) => Some(Box::new(rows)),
@@ -82,14 +87,16 @@ async fn open(definition: Definition, documents: Documents<'_>) -> Result<OpenCo
         definition,
         batch,
         rest,
-        accounts,
+        origin,
     })
 }
 
 impl OpenCollection<'_> {
     /// Empties the batch, and returns the frames that it has filled.
     fn drain_into_frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
-        let is_sent = |row: &Row| self.accounts.is_none_or(|item| should_restore(item, &row.doc));
+        // Of users and roles, only the chosen ones are sent.
+        let accounts = self.origin.map(|(_, item)| item).filter(|item| item.is_account());
+        let is_sent = |row: &Row| accounts.is_none_or(|item| should_restore(item, &row.doc));
         self.batch
             .drain(..)
             .filter(is_sent)
@@ -107,6 +114,7 @@ impl Sender {
             term: term_after(newest_term),
             left_out: Vec::new(),
             remarks: Vec::new(),
+            uncounted: BTreeSet::new(),
         }
     }
 
@@ -168,13 +176,23 @@ impl Sender {
         self.send(stream::collection(&opened.definition)).await?;
 
         let mut batcher = Batcher::default();
+        let mut documents = 0;
         while !opened.batch.is_empty() {
+            documents += opened.batch.len() as u64;
             for frame in opened.drain_into_frames(&mut batcher) {
                 self.send(frame).await?;
             }
             if let Some(rest) = &mut opened.rest {
                 opened.batch = rest.next_batch().await?;
             }
+        }
+
+        let passed_over = opened.rest.and_then(|rows| rows.passed_over());
+        if let Some((source, item)) = opened.origin
+            && let Some(data) = &item.data
+            && census::compare(source, data, documents, passed_over).await? == Census::Uncounted
+        {
+            self.uncounted.insert(item.to.to_string());
         }
 
         match batcher.take() {
@@ -185,6 +203,11 @@ impl Sender {
 
     async fn send(&mut self, frame: Bytes) -> Result<(), RequestError> {
         excused(self.frames.send(frame)).await.map_err(RequestError::internal)
+    }
+
+    /// What a verdict on the directories cannot vouch for, if anything.
+    pub fn unchecked(&self) -> Option<String> {
+        Caveat::Uncounted.line(&Vec::from_iter(&self.uncounted))
     }
 
     /// Ends the stream. Returns what is left out, and the remarks for the user.

@@ -3,7 +3,7 @@
 use bson::{Bson, Document, doc};
 use headwater_dbpath::Error;
 use headwater_dbpath::stream::{Frame, Witness};
-use headwater_model::Namespace;
+use headwater_model::{Namespace, limits};
 use headwater_oplog::raw::{self, split_document};
 use headwater_point::definitions;
 use headwater_point::naming::BUCKETS;
@@ -12,16 +12,19 @@ use crate::load::data_collection::DataCollection;
 use crate::load::target::is_unreadable;
 use crate::load::withheld::WITHHELD;
 use crate::load::{LoadError, Target};
-use crate::read_back::{self, Digest};
+use crate::read_back::{self, Digest, Fingerprints, SentDocuments};
 
 /// How a server warns of a table that was too busy to be checked.
 const SKIPPED_TABLE: &str = "Could not complete validation";
+/// The memory for the `_id`s of all collections, from which a difference is named. It holds about a million ObjectIds.
+const KEPT_IDS_BYTES: usize = 32 * limits::MIB;
 
 /// The digests of a stream. They are taken before the writer sees a document, so that they reveal its bugs.
 #[derive(Debug, Default)]
 pub struct Sent {
     /// The collections of each directory, in the order of the stream.
     pub directories: Vec<Vec<SentCollection>>,
+    kept_bytes: usize,
 }
 
 /// A collection of a stream.
@@ -29,6 +32,8 @@ pub struct Sent {
 pub struct SentCollection {
     stored_as: Namespace,
     digest: Digest,
+    /// `None` if they did not fit into the memory.
+    fingerprints: Option<Fingerprints>,
     /// Whether servers keep it for themselves, as they do views and routing tables.
     pub is_internal: bool,
 }
@@ -42,6 +47,7 @@ impl Witness for Sent {
                 directory.push(SentCollection {
                     stored_as: definition.namespace.clone(),
                     digest: Digest::new(definition.is_capped()),
+                    fingerprints: Some(Fingerprints::default()),
                     is_internal: definition.is_internal(),
                 });
             }
@@ -53,7 +59,14 @@ impl Witness for Sent {
                 while !unread.is_empty() {
                     let (document, rest) = split_document(unread)?;
                     collection.digest.add(document);
+                    if let Some(fingerprints) = &mut collection.fingerprints {
+                        self.kept_bytes += fingerprints.add(document);
+                    }
                     unread = rest;
+                }
+
+                if let Some(too_many) = collection.fingerprints.take_if(|_| self.kept_bytes > KEPT_IDS_BYTES) {
+                    self.kept_bytes -= too_many.bytes();
                 }
             }
             Frame::End => {}
@@ -78,7 +91,8 @@ impl SentCollection {
     /// differs, and adds to `unchecked` what the server has skipped.
     pub async fn compare(&self, target: &Target, unchecked: &mut Vec<String>) -> Result<Option<String>, LoadError> {
         let data = DataCollection::ordinary(self.stored_as.clone());
-        if let Some(difference) = read_back::compare(target, &data, self.digest).await? {
+        let documents = self.fingerprints.as_ref().map(SentDocuments::Kept);
+        if let Some(difference) = read_back::compare(target, &data, self.digest, documents).await? {
             return Ok(Some(difference));
         }
 

@@ -99,6 +99,12 @@ impl Source for Spool {
             .collect()
     }
 
+    async fn stored_count(&self, uuid: CollectionUuid) -> Result<Option<u64>, SourceError> {
+        let mut all = self.collections.iter().map(|(collection, _)| collection);
+        let collection = all.find(|collection| collection.uuid == uuid);
+        Ok(Some(collection.ok_or(SourceError::Unknown(uuid))?.documents))
+    }
+
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let (_, ranges) = self
             .collections

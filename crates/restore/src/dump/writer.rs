@@ -13,6 +13,7 @@ use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt, SinkExt, StreamExt, future};
 use headwater_model::{Namespace, limits};
 use headwater_point::accounts::should_restore;
+use headwater_point::census;
 use headwater_point::naming::{Chosen, Item, Kind};
 use headwater_point::source::{Rows, Source};
 use parking_lot::Mutex;
@@ -162,9 +163,12 @@ async fn write_interleaved(
 
 /// A collection that is being written.
 struct Part<'a> {
+    source: &'a dyn Source,
     item: &'a Item,
     name: Namespace,
     rows: Option<Box<dyn Rows + 'a>>,
+    /// How many rows it has taken from `rows`.
+    documents: u64,
     crc: crc_fast::Digest,
     ended: bool,
 }
@@ -176,9 +180,11 @@ impl<'a> Part<'a> {
             None => None,
         };
         Ok(Part {
+            source,
             item,
             name: item.to_data(),
             rows,
+            documents: 0,
             crc: crc_fast::Digest::new(CRC),
             ended: false,
         })
@@ -197,6 +203,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
             None => Vec::new(),
         };
         part.ended = batch.is_empty();
+        part.documents += batch.len() as u64;
         chunk.reserve(batch.iter().map(|row| row.doc.len()).sum::<usize>() + TERMINATOR.len());
         for row in batch.iter().filter(|row| should_restore(part.item, &row.doc)) {
             if row.doc.len() > limits::DOCUMENT_MAX_BYTES {
@@ -217,6 +224,9 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
         chunk.extend_from_slice(&TERMINATOR);
     }
     if part.ended {
+        if let (Some(data), Some(passed_over)) = (&part.item.data, part.rows.as_ref().map(|rows| rows.passed_over())) {
+            census::compare(part.source, data, part.documents, passed_over).await?;
+        }
         header(&mut chunk, &part.name, Some(part.crc.finalize()))?;
     }
     Ok((part, chunk.freeze()))

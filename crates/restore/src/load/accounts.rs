@@ -91,15 +91,20 @@ impl Load<'_> {
             let bytes = new.iter().map(|account| account.len() as u64).sum();
             let documents = new.len() as u64;
             self.progress
-                .advance(&item.to, Stage::Done { documents, bytes })
+                .advance(
+                    &item.to,
+                    Stage::Done {
+                        documents,
+                        bytes,
+                        uuid: None,
+                    },
+                )
                 .await?;
         }
 
         // The server has its own version of the schema of users, so nothing is written.
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::AuthSchema) {
-            self.progress
-                .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
-                .await?;
+            self.progress.advance(&item.to, Stage::NOTHING_TO_LOAD).await?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use headwater_point::source::Row;
 
 use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;
-use crate::read_back::Digest;
+use crate::read_back::{Digest, has_late_id};
 
 /// A batch is sent once it has this many bytes: a server works on it for much longer than a round trip takes. Each writer
 /// holds several copies of it: the rows, the command and those of the driver.
@@ -27,6 +27,13 @@ pub(super) struct Batch {
     pub documents: Vec<Bytes>,
     /// The sum of the collection's digest up to the end of this batch, if it is read back.
     pub sum: Option<u64>,
+}
+
+impl Batch {
+    /// Whether a server will move the `_id` of one of its documents to the front.
+    pub fn has_late_id(&self) -> bool {
+        self.documents.iter().any(|document| has_late_id(document))
+    }
 }
 
 /// Groups rows into batches.

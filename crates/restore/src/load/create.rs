@@ -37,6 +37,12 @@ pub struct CreatePlan {
 }
 
 impl CreatePlan {
+    /// Whether the server deletes documents by their age once the collection has its indexes and options.
+    pub(super) fn can_expire(&self) -> bool {
+        let expires = |index: &Document| index.contains_key("expireAfterSeconds");
+        self.expire.is_some() || self.indexes.iter().any(expires)
+    }
+
     /// A plan that creates nothing, for a collection that every server has already.
     fn nothing(name: &Namespace) -> CreatePlan {
         CreatePlan {

@@ -48,6 +48,7 @@ impl Load<'_> {
             }
         }
 
+        self.progress.forget_findings(&item.to);
         let uuid = self.uuid_of_created(item, plan).await?;
         if plan.drops_automatic_index {
             let command = doc! { "dropIndexes": &plan.name.coll, "index": "*", "writeConcern": majority() };
@@ -89,7 +90,8 @@ impl Load<'_> {
             return self.replace(item, plan).await.map(|()| true);
         }
 
-        if existing.is_empty() || self.settings.drop {
+        // If the collection was lost, a repeated index build may have created an empty one.
+        if existing.is_empty() || self.settings.drop || self.target.is_empty(&plan.data).await? {
             Ok(false)
         } else {
             Err(already_exists(&plan.name))
@@ -106,9 +108,7 @@ impl Load<'_> {
     /// Records a collection or view that the target rejects, so that the load reports it at the end and restores everything else.
     pub(super) async fn leave_out(&self, item: &Item, reason: String) -> Result<(), LoadError> {
         self.progress.leave_out(item.to.to_string(), reason);
-        self.progress
-            .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
-            .await
+        self.progress.advance(&item.to, Stage::NOTHING_TO_LOAD).await
     }
 
     /// The UUID of a collection that was just created. A `create` also succeeds if a collection with the same options exists: if

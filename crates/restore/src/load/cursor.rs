@@ -10,7 +10,7 @@ use headwater_point::search::SearchIndex;
 use headwater_protocol::read_back::CollectionReadBack;
 use serde::{Deserialize, Serialize};
 
-use crate::read_back::Findings;
+use crate::read_back::{Caveat, Findings};
 
 /// How far one collection is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,8 @@ pub enum Stage {
     /// The name was free, or its collection may be replaced. If this load created the collection already, it is empty.
     Claimed,
     /// The collection was created with its options, and all documents up to `after` are durable at the target.
+    ///
+    /// A load that reads back stays here until it has done so, since releases up to 0.5.0 skip that from the next stage on.
     Documents {
         /// Key of the last row, in hexadecimal; `None` before the first batch.
         after: Option<String>,
@@ -50,23 +52,33 @@ pub enum Stage {
         documents: u64,
         /// Bytes of BSON.
         bytes: u64,
+        /// As in `Documents`, for the last look at the target.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        uuid: Option<String>,
     },
 }
 
 impl Stage {
+    /// The stage of a finished view, and of what a load leaves alone.
+    pub const NOTHING_TO_LOAD: Stage = Stage::Done {
+        documents: 0,
+        bytes: 0,
+        uuid: None,
+    };
+
     /// Number of documents and bytes at the target.
     pub fn amount(&self) -> (u64, u64) {
         match *self {
             Stage::Claimed => (0, 0),
             Stage::Documents { documents, bytes, .. }
             | Stage::Counted { documents, bytes, .. }
-            | Stage::Done { documents, bytes } => (documents, bytes),
+            | Stage::Done { documents, bytes, .. } => (documents, bytes),
         }
     }
 }
 
 /// What a load found when it read one collection back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReadBack {
     pub documents: u64,
     pub ms: u64,
@@ -90,6 +102,9 @@ pub struct Cursor {
     /// The collections that were read back. Since feature level 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     read_back: BTreeMap<String, ReadBack>,
+    /// What a verdict cannot vouch for, by collection.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    caveats: BTreeMap<String, BTreeSet<Caveat>>,
     /// The version of the server from which they were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     target_version: Option<String>,
@@ -144,15 +159,77 @@ impl Cursor {
         self.target_version = Some(target_version.to_owned());
     }
 
+    /// How a collection differed when it was last checked.
+    pub(super) fn difference(&self, to: &Namespace) -> Option<&String> {
+        self.read_back.get(&to.to_string())?.difference.as_ref()
+    }
+
+    /// Overrules an earlier comparison.
+    pub(super) fn record_difference(&mut self, to: &Namespace, documents: u64, difference: String) {
+        let found = self.read_back.entry(to.to_string()).or_default();
+        found.documents = documents;
+        found.difference = Some(difference);
+    }
+
+    pub(super) fn add_caveat(&mut self, to: &Namespace, caveat: Caveat) {
+        self.caveats.entry(to.to_string()).or_default().insert(caveat);
+    }
+
+    /// Forgets what is known about a collection that is written or compared again.
+    pub(super) fn forget_findings(&mut self, to: &Namespace) {
+        self.read_back.remove(&to.to_string());
+        self.caveats.remove(&to.to_string());
+    }
+
+    /// Notes that any time may have passed since the comparisons so far.
+    pub(super) fn note_interruption(&mut self) {
+        for name in self.read_back.keys() {
+            self.caveats
+                .entry(name.clone())
+                .or_default()
+                .insert(Caveat::ReadEarlier);
+        }
+    }
+
     /// What all attempts have read back, from all members.
     pub fn findings(&self) -> Findings {
+        // The slash only keeps the cursor of the config servers apart from that of a shard.
+        let shards = self.shards.iter();
+        let shards = shards.map(|(shard, cursor)| (Some(shard.trim_start_matches('/')), cursor));
+
         let mut findings = Findings::default();
-        self.add_findings(None, &mut findings);
-        for (shard, cursor) in &self.shards {
-            // The slash only keeps the cursor of the config servers apart from that of a shard.
-            cursor.add_findings(Some(shard.trim_start_matches('/')), &mut findings);
+        let mut by_caveat: BTreeMap<Caveat, BTreeSet<&String>> = BTreeMap::new();
+        for (member, cursor) in [(None, self)].into_iter().chain(shards) {
+            cursor.add_findings(member, &mut findings);
+            for (name, caveat) in cursor.open_caveats() {
+                by_caveat.entry(caveat).or_default().insert(name);
+            }
         }
+
+        let lines = by_caveat.into_iter();
+        findings.unchecked = Vec::from_iter(lines.filter_map(|(caveat, names)| caveat.line(&Vec::from_iter(names))));
         findings
+    }
+
+    /// The caveats of the collections that are not known to differ.
+    fn open_caveats(&self) -> Vec<(&String, Caveat)> {
+        let mut open = Vec::new();
+        for (name, stage) in &self.stages {
+            match self.read_back.get(name) {
+                None if !matches!(stage, Stage::Done { .. }) => open.push((name, Caveat::Unread)),
+                Some(ReadBack { difference: None, .. }) => {
+                    open.extend(
+                        self.caveats
+                            .get(name)
+                            .into_iter()
+                            .flatten()
+                            .map(|caveat| (name, *caveat)),
+                    );
+                }
+                _ => {}
+            }
+        }
+        open
     }
 
     fn add_findings(&self, member: Option<&str>, findings: &mut Findings) {
@@ -294,7 +371,14 @@ mod tests {
             uuid: None,
         };
         cursor.set(&Namespace::new("a", "b"), stage);
-        cursor.set(&Namespace::new("a", "c"), Stage::Done { documents: 1, bytes: 2 });
+        cursor.set(
+            &Namespace::new("a", "c"),
+            Stage::Done {
+                documents: 1,
+                bytes: 2,
+                uuid: None,
+            },
+        );
         let json = serde_json::to_string(&cursor).unwrap();
         assert_eq!(
             json,

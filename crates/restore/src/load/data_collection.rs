@@ -48,6 +48,18 @@ impl DataCollection {
         }
     }
 
+    /// The same once the item has another name.
+    pub(super) fn renamed(&self, item: &Item, name: &Namespace) -> DataCollection {
+        DataCollection {
+            name: if self.raw_data {
+                name.clone()
+            } else {
+                item.data_of(name)
+            },
+            ..self.clone()
+        }
+    }
+
     /// A command that reads the collection, with the arguments that it needs.
     pub fn reading(&self, mut command: Document) -> Document {
         if self.raw_data {

@@ -11,6 +11,7 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::{StreamExt, future, stream};
 use headwater_model::Namespace;
+use headwater_point::census::{self, Census};
 use headwater_point::naming::{Item, Kind};
 use headwater_point::source::{PointInTimeCollection, Row, Rows, SourceError};
 use headwater_protocol::comparison::ContentDigest;
@@ -22,30 +23,56 @@ use super::cursor::{Arrived, ReadBack, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
 use super::{Load, LoadError, Stage, advice, takes_transactions};
-use crate::read_back::{self, Digest};
+use crate::read_back::{self, Caveat, Digest, SentDocuments};
 
 impl Load<'_> {
-    /// Writes the remaining documents of an item, and verifies that the target has all of them.
+    /// Writes the remaining documents of an item, and compares their number with the backup's and the target's.
     pub(super) async fn load_documents(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
-        let Some(data) = &item.data else { return Ok(()) };
-        self.copy(item, data, plan).await?;
-
         // All collections were created before, so one in any other stage is already counted.
+        let (Some(data), Some(Stage::Documents { after, .. })) = (&item.data, self.progress.stage(&item.to)) else {
+            return Ok(());
+        };
+        self.progress.forget_findings(&item.to);
+
+        let is_resumed = after.is_some();
+        let after = after.map(hex::decode).transpose();
+        let after = after.map_err(|error| LoadError::ProgressNotSaved(format!("the cursor is damaged: {error}")))?;
+        let after = after.map(Bytes::from);
+        let mut rows = self.source.rows(data.uuid, after.clone()).await?;
+        self.copy(item, data, plan, &mut *rows, after).await?;
+
         let Some(Stage::Documents {
-            documents,
-            bytes,
-            sum,
-            uuid,
-            ..
+            documents, bytes, uuid, ..
         }) = self.progress.stage(&item.to)
         else {
             return Ok(());
         };
-        match self.digest(data, documents, sum) {
-            Some(sent) => self.read_back(item, plan, sent).await?,
-            None => self.check_count(&plan.data, documents).await?,
+        let census = if is_resumed {
+            census::compare_resumed(self.source, data, documents).await?
+        } else {
+            census::compare(self.source, data, documents, rows.passed_over()).await?
+        };
+
+        if self.settings.reads_back {
+            if census == Census::Uncounted {
+                self.progress.add_caveat(&item.to, Caveat::Uncounted);
+            }
+            // The others are read after their index builds, so that the verdict covers those hours too.
+            return if plan.can_expire() {
+                self.read_back(item, plan).await
+            } else {
+                Ok(())
+            };
         }
 
+        let found = self.count(&plan.data, documents).await?;
+        if found != documents {
+            return Err(LoadError::Count {
+                to: plan.data.name.clone(),
+                expected: documents,
+                found,
+            });
+        }
         let counted = Stage::Counted { documents, bytes, uuid };
         self.progress.advance(&item.to, counted).await
     }
@@ -61,47 +88,66 @@ impl Load<'_> {
         })
     }
 
-    /// Compares a collection with what was sent. Other collections are written meanwhile.
-    async fn read_back(&self, item: &Item, plan: &CreatePlan, sent: Digest) -> Result<(), LoadError> {
-        let began = Instant::now();
-        let difference = read_back::compare(self.target, &plan.data, sent).await?;
+    /// Compares a collection with what was sent, unless that is done or not wanted.
+    pub(super) async fn read_back(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        let (
+            Some(data),
+            Some(Stage::Documents {
+                documents,
+                bytes,
+                sum,
+                uuid,
+                ..
+            }),
+        ) = (&item.data, self.progress.stage(&item.to))
+        else {
+            return Ok(());
+        };
+        let Some(sent) = self.digest(data, documents, sum) else {
+            return Ok(());
+        };
 
+        let began = Instant::now();
+        let sent_documents = SentDocuments::Of(self.source, data.uuid);
+        let difference = read_back::compare(self.target, &plan.data, sent, Some(sent_documents)).await?;
         let found = ReadBack {
-            documents: sent.content.documents,
+            documents,
             ms: began.elapsed().as_millis() as u64,
             difference: difference.clone(),
         };
         self.progress
             .record_read_back(&item.to, found, &self.survey.about.version);
 
-        match difference {
-            Some(difference) => Err(LoadError::Differs {
-                to: item.to.clone(),
-                difference,
-            }),
-            None => Ok(()),
+        if let Some(difference) = difference {
+            let to = item.to.clone();
+            return Err(LoadError::Differs { to, difference });
         }
+        let counted = Stage::Counted { documents, bytes, uuid };
+        self.progress.advance(&item.to, counted).await
     }
 
-    /// Sends the documents after the saved position, several batches at once, and advances that position.
-    async fn copy(&self, item: &Item, data: &PointInTimeCollection, plan: &CreatePlan) -> Result<(), LoadError> {
+    /// Sends the `rows` after the saved position, several batches at once, and advances that position.
+    async fn copy(
+        &self,
+        item: &Item,
+        data: &PointInTimeCollection,
+        plan: &CreatePlan,
+        rows: &mut dyn Rows,
+        after: Option<Bytes>,
+    ) -> Result<(), LoadError> {
         let Some(Stage::Documents {
-            after,
             documents,
             bytes,
             sum,
             uuid,
+            ..
         }) = self.progress.stage(&item.to)
         else {
             return Ok(());
         };
 
-        let after = after.map(hex::decode).transpose();
-        let after = after.map_err(|error| LoadError::ProgressNotSaved(format!("the cursor is damaged: {error}")))?;
-        let after = after.map(Bytes::from);
-        let mut watermark = Watermark::new(after.clone(), documents, bytes, sum, uuid);
+        let mut watermark = Watermark::new(after, documents, bytes, sum, uuid);
         let batcher = Batcher::new(self.digest(data, documents, sum));
-        let rows = self.source.rows(data.uuid, after).await?;
 
         // The order of a capped collection is part of its data.
         let batches_at_once = if data.is_capped() {
@@ -147,6 +193,13 @@ impl Load<'_> {
         match &self.target.guard {
             Some(guard) if takes_transactions(item) => guard.insert(&plan.data, &batch.documents, self.resumed).await?,
             _ => self.write(item, plan, is_capped, &batch).await?,
+        }
+
+        if batch.has_late_id() {
+            self.progress.add_warning_once(format!(
+                "{} has documents with other fields before _id, and the target stores _id first",
+                item.to
+            ));
         }
 
         let documents = batch.documents.len() as u64;
@@ -278,13 +331,13 @@ impl Load<'_> {
         Ok(doc! { "n": first.unwrap_or(Bson::Int32(0)) })
     }
 
-    /// Compares the number of documents with the collection's statistics. If these differ, as they can after a crash of the
-    /// target, counts the documents themselves.
-    async fn check_count(&self, to: &DataCollection, expected: u64) -> Result<(), LoadError> {
+    /// The number of documents by the collection's statistics. If that is not the `expected` one, as it can be after a crash of
+    /// the target, counts the documents themselves.
+    pub(super) async fn count(&self, to: &DataCollection, expected: u64) -> Result<u64, LoadError> {
         let Namespace { db, coll } = &to.name;
         let reply = self.target.run(db, &to.reading(doc! { "count": coll })).await?;
         if reply.get("n").and_then(number) == Some(expected) {
-            return Ok(());
+            return Ok(expected);
         }
 
         let pipeline = [doc! { "$group": { "_id": null, "n": { "$sum": 1_i64 } } }];
@@ -294,27 +347,17 @@ impl Load<'_> {
         };
         let reply = self.target.run(db, &to.reading(command)).await?;
         let found = first_batch(&reply).next().and_then(|counted| counted.get("n"));
-        let found = found.and_then(number).unwrap_or_default();
-
-        if found == expected {
-            Ok(())
-        } else {
-            Err(LoadError::Count {
-                to: to.name.clone(),
-                expected,
-                found,
-            })
-        }
+        Ok(found.and_then(number).unwrap_or_default())
     }
 }
 
 /// Groups rows into batches.
 fn batches<'a>(
-    rows: Box<dyn Rows + 'a>,
+    rows: &'a mut dyn Rows,
     batcher: Batcher,
 ) -> impl stream::Stream<Item = Result<Batch, SourceError>> + 'a {
     let start = (rows, Vec::<Row>::new().into_iter().peekable(), batcher);
-    stream::try_unfold(start, |(mut rows, mut waiting, mut batcher)| async move {
+    stream::try_unfold(start, |(rows, mut waiting, mut batcher)| async move {
         loop {
             if waiting.peek().is_none() {
                 waiting = rows.next_batch().await?.into_iter().peekable();

@@ -90,6 +90,14 @@ pub enum LoadError {
         /// How it differs, for people.
         difference: String,
     },
+    /// A collection that was loaded is gone, empty, or another one.
+    #[error("{to} was lost at the target during the restore: {how}; find out why, and restore it again")]
+    Lost {
+        /// The collection.
+        to: Namespace,
+        /// What the target has instead, for people.
+        how: String,
+    },
     /// An index is missing after it was built.
     #[error(
         "{to} lacks the indexes {missing}: another client changes the target; create them or restore again with --drop"

@@ -99,7 +99,7 @@ impl Load<'_> {
         Ok(all)
     }
 
-    /// Compares options and indexes at the target with the stored ones. The documents were counted before any could expire.
+    /// Compares options and indexes at the target with the stored ones.
     pub(super) async fn verify(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         let Some(data) = &item.data else { return Ok(()) };
         let to = &item.to;

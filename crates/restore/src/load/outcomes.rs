@@ -58,6 +58,11 @@ impl Outcomes {
         self.0.lock().changed.insert(name.clone(), State::Absent);
     }
 
+    /// Records that what has this name is not what the load had written there.
+    pub fn record_loss(&self, name: &Namespace) {
+        self.0.lock().changed.insert(name.clone(), State::Incomplete);
+    }
+
     pub fn record_replacement(&self, name: &Namespace) {
         self.0.lock().changed.insert(name.clone(), State::Restored);
     }
@@ -78,6 +83,7 @@ impl Outcomes {
         let mut by_state: BTreeMap<State, Vec<&Namespace>> = BTreeMap::new();
         for (name, stage) in stages {
             let state = match stage {
+                Some(Stage::Done { .. }) if records.failed.contains(name) => State::Incomplete,
                 Some(Stage::Done { .. }) => State::Restored,
                 Some(Stage::Documents { .. } | Stage::Counted { .. }) => State::Incomplete,
                 Some(Stage::Claimed) | None => records.changed.get(name).copied().unwrap_or(State::Untouched),

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::cursor::ReadBack;
 use super::{Cursor, LoadError, Observer, Stage, Step};
+use crate::read_back::Caveat;
 
 /// The least time between two saves of the cursor within a step.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -50,6 +51,14 @@ impl<'a> ProgressStore<'a> {
         self.state.lock().remarks.push(remark);
     }
 
+    /// Adds a warning that every batch of a collection may give.
+    pub fn add_warning_once(&self, remark: String) {
+        let remarks = &mut self.state.lock().remarks;
+        if !remarks.contains(&remark) {
+            remarks.push(remark);
+        }
+    }
+
     pub fn warnings(&self) -> Vec<String> {
         self.state.lock().remarks.clone()
     }
@@ -62,6 +71,22 @@ impl<'a> ProgressStore<'a> {
 
     pub fn record_read_back(&self, to: &Namespace, found: ReadBack, target_version: &str) {
         self.state.lock().cursor.record_read_back(to, found, target_version);
+    }
+
+    pub fn difference(&self, to: &Namespace) -> Option<String> {
+        self.state.lock().cursor.difference(to).cloned()
+    }
+
+    pub fn record_difference(&self, to: &Namespace, documents: u64, difference: String) {
+        self.state.lock().cursor.record_difference(to, documents, difference);
+    }
+
+    pub fn add_caveat(&self, to: &Namespace, caveat: Caveat) {
+        self.state.lock().cursor.add_caveat(to, caveat);
+    }
+
+    pub fn forget_findings(&self, to: &Namespace) {
+        self.state.lock().cursor.forget_findings(to);
     }
 
     pub fn is_left_out(&self, what: &str) -> bool {

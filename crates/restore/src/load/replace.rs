@@ -32,7 +32,9 @@ impl Load<'_> {
         }
 
         self.drop_stale_state(item).await?;
-        self.progress.advance(&item.to, Stage::Done { documents, bytes }).await
+        self.progress
+            .advance(&item.to, Stage::Done { documents, bytes, uuid })
+            .await
     }
 
     /// Renames the collection with this UUID from its temporary name to its own, unless an earlier attempt did.
@@ -208,9 +210,7 @@ impl Load<'_> {
             }
         }
 
-        self.progress
-            .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
-            .await
+        self.progress.advance(&item.to, Stage::NOTHING_TO_LOAD).await
     }
 
     /// Changes a view in place; `false` if `old` is no view, has another collation, or the user may not.

@@ -208,7 +208,14 @@ impl Load<'_> {
             }
 
             self.progress
-                .advance(&item.to, Stage::Done { documents, bytes: 0 })
+                .advance(
+                    &item.to,
+                    Stage::Done {
+                        documents,
+                        bytes: 0,
+                        uuid: None,
+                    },
+                )
                 .await?;
         }
         Ok(())

@@ -289,3 +289,38 @@ async fn the_roles_that_are_asked_for_are_enough() {
         .unwrap();
     assert_eq!(done.collections[0].documents, 10);
 }
+
+#[tokio::test]
+async fn a_resumed_load_looks_at_what_an_earlier_attempt_has_finished() {
+    let mongod = Mongod::start().await;
+    let source = InMemoryCollections::default().with(collection("shop.orders"), numbered(10));
+    let chosen = chosen(&source, &[], false).await;
+    let target = Target::new(&mongod.uri, 8).await.unwrap();
+    let mut cursor = Cursor::default();
+    let mut attempt = async || {
+        let kept = Kept::default();
+        let result = load(&source, &chosen, &target, &settings(), cursor.clone(), &kept).await;
+        cursor = kept.cursors.into_inner().unwrap().pop().unwrap();
+        let report = cursor.findings().report();
+        (
+            result.is_ok(),
+            [report.differences(), report.unchecked].concat().join("; "),
+        )
+    };
+
+    assert_eq!(attempt().await, (true, String::new()));
+    let earlier = "updates of shop.orders after the comparison, which was before the restore was interrupted";
+    assert_eq!(attempt().await, (true, earlier.to_owned()));
+
+    mongod.run("shop", doc! { "drop": "orders" }).await;
+    assert_eq!(attempt().await, (false, "shop.orders: it no longer exists".to_owned()));
+    assert_eq!(attempt().await, (true, String::new()));
+
+    // Another document in the place of a deleted one makes only the count right.
+    let missing = (false, "shop.orders: it holds 9 documents, but 10 were sent".to_owned());
+    let delete = doc! { "delete": "orders", "deletes": [{ "q": {}, "limit": 1 }] };
+    mongod.run("shop", delete).await;
+    assert_eq!(attempt().await, missing);
+    mongod.run("shop", doc! { "insert": "orders", "documents": [{}] }).await;
+    assert_eq!(attempt().await, missing);
+}

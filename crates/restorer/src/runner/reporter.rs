@@ -119,6 +119,10 @@ impl ProgressReporter {
             return Ok(());
         }
 
+        if end.state != RestoreState::Finished && stored.request.to.new_cluster().is_some() {
+            let unread = "the members that the restore had not begun with";
+            findings.unchecked.push(unread.to_owned());
+        }
         if !stored.view.accounts.is_empty() || stored.request.with_settings {
             let unread = "the contents of accounts and settings, which a server takes by commands";
             findings.unchecked.push(unread.to_owned());

@@ -74,7 +74,10 @@ async fn a_lost_document_a_changed_type_and_swapped_capped_documents_give_code_9
     says(
         &ended,
         9,
-        &[&DIFFERING.join(", "), "it holds 199 documents, but 200 were sent"],
+        &[
+            &DIFFERING.join(", "),
+            "it holds 199 documents, but 200 were sent (_id 3 is missing)",
+        ],
     )?;
     assert_eq!(differing(&ended)?, DIFFERING);
     status_says(&case, "restore 1 DIFFERED").await?;
@@ -232,7 +235,11 @@ async fn a_flipped_key_in_a_data_directory_gives_code_9(release: &str) -> Result
     for (table, bits, cause) in [
         ("index", UNDER_THE_CHECKSUM, "its index by_code"),
         ("index", &[1], "damaged"),
-        ("collection", UNDER_THE_CHECKSUM, "other contents"),
+        (
+            "collection",
+            UNDER_THE_CHECKSUM,
+            "other contents than those that were sent (_id 2 is changed)",
+        ),
         ("collection", &[1], "damaged"),
     ] {
         let directory = case.path("data")?;

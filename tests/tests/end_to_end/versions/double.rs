@@ -13,6 +13,7 @@ use headwater_tests::{ReplicaSet, TestEnvironment};
 use mongodb::Client;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 
 use crate::versions::steps::single;
 use dialect::Dialect;
@@ -33,6 +34,19 @@ struct State {
     dialect: Dialect,
     change: Change,
     rewrite: Box<dyn FnMut(&mut Document) + Send>,
+    trap: Option<Trap>,
+}
+
+/// Waits for one command.
+struct Trap {
+    catches: Box<dyn FnMut(&Document) -> bool + Send>,
+    caught: oneshot::Sender<HeldCommand>,
+}
+
+/// A command that the server gets only when this is dropped.
+pub struct HeldCommand {
+    pub command: Document,
+    _release: oneshot::Sender<()>,
 }
 
 impl Double {
@@ -54,6 +68,7 @@ impl Double {
             dialect: Dialect::new(release, address),
             change: Box::new(|_, _| {}),
             rewrite: Box::new(|_| {}),
+            trap: None,
         }));
         let (server, shared) = (behind.member(0).address(), state.clone());
         tokio::spawn(async move {
@@ -78,6 +93,14 @@ impl Double {
     /// Lets `rewrite` change every command from now on, before the server gets it.
     pub fn on_command(&self, rewrite: impl FnMut(&mut Document) + Send + 'static) {
         self.state.lock().rewrite = Box::new(rewrite);
+    }
+
+    /// Holds back the first command that `catches` accepts.
+    pub fn hold(&self, catches: impl FnMut(&Document) -> bool + Send + 'static) -> oneshot::Receiver<HeldCommand> {
+        let (caught, held) = oneshot::channel();
+        let catches = Box::new(catches);
+        self.state.lock().trap = Some(Trap { catches, caught });
+        held
     }
 
     /// Calls `change` with every command from now on, and with the reply that the double is about to send.
@@ -108,7 +131,7 @@ pub fn text<'a>(document: &'a Document, name: &str) -> &'a str {
 }
 
 /// The name of a command, which is its first field.
-fn name_of(command: &Document) -> &str {
+pub fn name_of(command: &Document) -> &str {
     command.keys().next().map_or("", String::as_str)
 }
 
@@ -119,6 +142,14 @@ async fn serve(mut caller: TcpStream, server: String, state: Arc<Mutex<State>>) 
     loop {
         let (id, mut command) = receive(&mut caller).await?;
         (state.lock().rewrite)(&mut command);
+        let trap = state.lock().trap.take_if(|trap| (trap.catches)(&command));
+        if let Some(trap) = trap {
+            let (_release, released) = oneshot::channel();
+            let command = command.clone();
+            _ = trap.caught.send(HeldCommand { command, _release });
+            _ = released.await;
+        }
+
         let translated = state.lock().dialect.request(&command);
         let mut reply = match translated {
             Ok(translated) => server.ask(text(&command, "$db"), &translated).await?,
