@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use headwater_cluster::{HoldCause, ImageRef, Predecessor, ReplicaSet, State, Witness};
-use headwater_head::{Head, Image};
+use headwater_head::{Head, HeadError, Image};
 use headwater_model::{Namespace, ReplicaSetId, Ts};
 use headwater_node::work::WorkError;
 use headwater_store::objects::StoreError;
@@ -123,9 +123,13 @@ async fn read_former(
         Err(error) if is_lasting(&error) => return Ok(None),
         stored => stored?,
     };
-    let mut head = match Head::open_part(blocks(set), Image::decode(&stored)?, Box::new(|_, _| false)).await {
-        Err(error) if error.is_loss() => return Ok(None),
-        opened => opened?,
+    let Ok(image) = Image::decode(&stored) else {
+        return Ok(None);
+    };
+    let mut head = match Head::open_part(blocks(set), image, Box::new(|_, _| false)).await {
+        Ok(head) => head,
+        Err(HeadError::Store(error)) if !is_lasting(&error) => return Err(error.into()),
+        Err(_) => return Ok(None),
     };
 
     let mut at_early = None;
@@ -142,12 +146,21 @@ async fn read_former(
     Ok(at_early.map(|early| [early, Stocktaking::of(&head)]))
 }
 
-/// Damage is a common reason for a resync, and must not keep it from ending.
+/// Damage is a common reason for a resync, and retention may have removed the oplog after an image. Neither must keep the resync
+/// from ending, so only errors that pass are worth another attempt.
 fn is_lasting(error: &StoreError) -> bool {
-    matches!(
-        error,
-        StoreError::Damaged { .. } | StoreError::NotFound(_) | StoreError::Archived(_)
-    )
+    match error {
+        StoreError::Damaged { .. }
+        | StoreError::NotFound(_)
+        | StoreError::Archived(_)
+        | StoreError::Immutable { .. }
+        | StoreError::Refused { .. } => true,
+        StoreError::Full(_)
+        | StoreError::Unavailable { .. }
+        | StoreError::NotDurable { .. }
+        | StoreError::Locked { .. }
+        | StoreError::Fenced { .. } => false,
+    }
 }
 
 /// The newest readable image of the former incarnation up to `early`, or else its oldest.
