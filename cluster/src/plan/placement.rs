@@ -97,6 +97,21 @@ fn least_troubled(state: &State, set: &ReplicaSetId, load: &Load, nodes: &NodeRe
     ranked.min().map(|(.., id)| id)
 }
 
+/// The node that takes a replica set from an owner that may not keep it.
+///
+/// An owner that is only silent may be cut off from this leader alone, and go on working. It keeps the replica set if the others
+/// cannot work at all, or the next leader would move it back.
+fn heir(state: &State, set: &ReplicaSetId, owner: NodeId, load: &Load, nodes: &NodeReports) -> Option<NodeId> {
+    let heir = least_troubled(state, set, load, nodes)?;
+    let is_in_service = state.nodes.get(&owner).is_some_and(|node| !node.draining);
+    let has_ended = |health: &NodeHealth| health.leaving || health.refusing;
+    let may_work = is_in_service && !nodes.health.get(&owner).is_some_and(has_ended);
+
+    let needs = needs::of_owner(state, set);
+    let is_none_able = load.keys().all(|node| needs.rule_out(nodes.abilities_of(*node)));
+    (!(may_work && is_none_able)).then_some(heir)
+}
+
 /// The node that would do more of the work for a replica set than its owner does.
 fn abler(state: &State, set: &ReplicaSetId, owner: NodeId, load: &Load, nodes: &NodeReports) -> Option<NodeId> {
     let of_owner = nodes.abilities_of(owner);
@@ -120,7 +135,7 @@ pub fn plan(state: &State, nodes: &NodeReports, timeouts: NodeTimeouts) -> Vec<C
         let next_owner = if load.contains_key(&set.node) {
             abler(state, id, set.node, &load, nodes)
         } else {
-            least_troubled(state, id, &load, nodes)
+            heir(state, id, set.node, &load, nodes)
         };
         let Some(node) = next_owner else { continue };
 

@@ -207,6 +207,16 @@ fn neither_a_failover_nor_the_balance_gives_work_to_a_node_in_trouble() {
     assert_eq!(after(&owning([2, 0, 2]), &reports).0, [0, 0, 4]);
 }
 
+#[test]
+fn a_silent_owner_keeps_what_no_other_node_could_work_on() {
+    let mut reports = reporting(&Need::Store, [Ability::Able, unable(), unable()]);
+    reports.health.get_mut(&NodeId(1)).unwrap().silent_ms = 2000;
+    assert_eq!(after(&owning([2, 0, 0]), &reports).0, [2, 0, 0]);
+
+    reports.health.get_mut(&NodeId(1)).unwrap().refusing = true;
+    assert_eq!(after(&owning([2, 0, 0]), &reports).0, [0, 1, 1]);
+}
+
 /// The other nodes, as node 1 sees them.
 fn candidates(reports: &NodeReports) -> BTreeMap<NodeId, Candidate> {
     let candidate = |abilities: &Abilities| Candidate {

@@ -174,6 +174,12 @@ impl<N: Ord> Needs<N> {
         (after < before && after.essential < Lack::Whole).then_some(after)
     }
 
+    /// Whether the probes of a process show that it would do none of the work.
+    pub fn rule_out(&self, abilities: &BTreeMap<N, Ability>) -> bool {
+        let mut lacks = self.essential.iter().map(|need| Lack::of_holder(abilities.get(need)));
+        lacks.any(|lack| lack == Lack::Whole)
+    }
+
     /// With how many of the essential needs a process has trouble, and with how many of the further ones.
     pub fn troubles(&self, abilities: &BTreeMap<N, Ability>) -> (usize, usize) {
         let is_troubled = |need: &&N| {
