@@ -11,8 +11,8 @@ use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::DeploymentName;
 use headwater_recovery::{
-    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
-    detect_running_cluster, plan_recovery, scan_store,
+    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, await_newer_catalog, begin, check_store,
+    control_to_read, detect_running_cluster, plan_recovery, scan_store,
 };
 use headwater_store::backend::open::{self, Access, OpenedStores};
 use headwater_store::objects::{Objects, StoreError};
@@ -20,6 +20,11 @@ use headwater_store::sealed::Keyring;
 
 use crate::master_keys;
 use crate::node::{advertised_address, control_directory, open_disk, store_uris};
+
+/// A leader writes a catalog a second after a change, or three in a large cluster. A slow store may take as long again.
+const CATALOG_FOLLOWS_WITHIN: Duration = Duration::from_secs(6);
+/// How often a store is read again to confirm its losses. Each reading of a busy store may meet another change.
+const REREADS_MAX: usize = 3;
 
 /// Open stores and what was found in them.
 pub struct Recovery {
@@ -57,6 +62,29 @@ impl Recovery {
     pub async fn check(&mut self) -> Outcome {
         let checked = check_store(&self.host, &self.opened.objects, &self.keyring, &mut self.contents).await;
         checked.map_err(store_error)
+    }
+
+    /// Reads the whole store again until each loss has shown twice in a row.
+    ///
+    /// A store that is being written has no consistent state to read. Its catalog lags behind its other objects, and may name one
+    /// that has just been deleted. A new cluster has no catalog at first.
+    pub async fn confirm_losses(&mut self) -> Outcome {
+        let mut seen_before = Vec::new();
+        for _ in 0..REREADS_MAX {
+            let losses = self.plan().map(|plan| plan.report.losses).unwrap_or_default();
+            if losses.iter().all(|loss| seen_before.contains(loss)) {
+                break;
+            }
+            seen_before = losses;
+
+            let objects = &self.opened.objects;
+            let waited = await_newer_catalog(objects.as_ref(), &self.contents, CATALOG_FOLLOWS_WITHIN).await;
+            waited.map_err(store_error)?;
+            let scanned = scan_store(&self.host, objects, &self.keyring, None).await;
+            self.contents = scanned.map_err(store_error)?;
+            self.check().await?;
+        }
+        Ok(())
     }
 
     /// What a recovery would do.

@@ -19,4 +19,4 @@ pub use begin::{RecoveredCluster, RecoveryError, begin};
 pub use check::{NOT_READ, check_store};
 pub use plan::{EmptyStore, RecoveryPlan, plan_recovery};
 pub use reading::control_to_read;
-pub use scan::{StoreContents, detect_running_cluster, scan_store};
+pub use scan::{StoreContents, await_newer_catalog, detect_running_cluster, scan_store};

@@ -365,6 +365,20 @@ pub async fn detect_running_cluster(
     markers::while_knocking(objects, token, watch).await
 }
 
+/// Waits until the store has a newer catalog than the one that was found, for `patience` at most.
+pub async fn await_newer_catalog(
+    objects: &dyn Objects,
+    found: &StoreContents,
+    patience: Duration,
+) -> Result<(), StoreError> {
+    let end = Instant::now() + patience;
+    let known = found.catalogs.first().map(|(name, _)| name);
+    while catalog::list(objects).await?.first() <= known && Instant::now() < end {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// The names of the objects that a running cluster writes all the time.
 async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Result<BTreeSet<String>, StoreError> {
     let mut keys = BTreeSet::from_iter(catalog::list(objects).await?.into_iter().map(CatalogName::key));

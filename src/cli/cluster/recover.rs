@@ -102,6 +102,10 @@ impl Recover {
         let access = if self.dry_run { Access::Read } else { Access::Write };
         let mut recovery = Recovery::open(&settings, access, None).await?;
         recovery.check().await?;
+        // Only a dry run is meant to run beside the daemons.
+        if self.dry_run {
+            recovery.confirm_losses().await?;
+        }
         let plan = recovery.plan().map_err(|error| {
             let error = CommandError::new(Exit::NotFound, error.to_string());
             error.help("pass the same --store and settings file that the lost daemons used")

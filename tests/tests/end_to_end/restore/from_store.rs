@@ -1,5 +1,8 @@
 //! A store is read with a key that can do nothing else: beside its cluster, and after that is gone.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::{Context, Result, ensure};
 use headwater_tests::damage::objects;
 use headwater_tests::http_front::{HttpFront, Mishap};
@@ -90,5 +93,37 @@ async fn the_drill_fails_for_a_store_without_its_packs_and_changes_nothing() -> 
         let ended = headwater.run(drill).await?;
         ensure!(ended.code == 10 && ended.stdout.contains(loss), "{ended:?}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_whose_catalog_is_on_its_way_does_not_look_damaged() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = (shop::source(&env).await?, S3::start().await?);
+
+    // The first catalog arrives only once the drill has looked for it, and has gone on to the replica sets.
+    let has_looked = Arc::new(AtomicBool::new(false));
+    let lets_pass = has_looked.clone();
+    let of_daemon = HttpFront::before(service.port(), move |request| {
+        let is_catalog = request.method == "PUT" && request.target.contains("/catalog/");
+        if is_catalog && !lets_pass.load(Ordering::Relaxed) {
+            return Mishap::Answered(400, "InvalidRequest");
+        }
+        Mishap::None
+    })
+    .await?;
+    let of_drill = HttpFront::before(service.port(), move |request| {
+        has_looked.fetch_or(request.target.contains("/rs/"), Ordering::Relaxed);
+        Mishap::None
+    })
+    .await?;
+
+    let mut headwater = env.headwater()?.with_store(&s3::uri(of_daemon.port(), "p"));
+    protect(&mut headwater, &source, &[]).await?;
+    let store = s3::uri(of_drill.port(), "p");
+    let ended = headwater
+        .run(["cluster", "recover", "--dry-run", "--store", &store])
+        .await?;
+    ensure!(ended.code == 0 && of_daemon.mishaps() > 0, "{ended:?}");
     Ok(())
 }
