@@ -54,6 +54,7 @@ checks:
   fullScanInterval: 7d                # period in which the daily scrub verifies all stored data once; 0s disables it
   readRate: 64MiB                     # maximum bytes per second that checks read
   restoreTestInterval: 1d             # interval between automatic replay checks; 0s disables them
+  drillInterval: 0s                   # interval at which each deployment is expected to have a drill; 0s expects none
   sourceInterval: 1d                  # interval between automatic comparisons with the source, which cover all data within a week; 0s disables them
   storeInterval: 2h                   # interval between probes of every store and copy
 

@@ -341,10 +341,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Diff(diff) => with_daemon(global, diff, past::diff::Diff::run),
         Command::Undo(undo) => with_daemon(global, undo, past::undo::Undo::run),
         Command::Rewind(rewind) => with_daemon(global, rewind, past::rewind::Rewind::run),
-        Command::Restore(restore) => match restore.end_early(global.output) {
-            Some(outcome) => outcome,
-            None => with_daemon_or_store(global, restore.store(), *restore, restore::Restore::run),
-        },
+        Command::Restore(restore) => restore_and_report(global, *restore),
         Command::Promote(promote) if promote.is_as_is() => on_runtime(promote.run_as_is(global.output)),
         Command::Promote(promote) => with_daemon_or_store(global, promote.store(), promote, promote::Promote::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
@@ -357,6 +354,23 @@ fn run(cli: Cli) -> Outcome {
         Command::Access(access) => with_daemon(global, access, access::Access::run),
         Command::Restores(restores) => with_daemon(global, restores, restores::Restores::run),
     }
+}
+
+/// Runs a restore. A drill then tells the daemons its result, also if it has read the store by itself.
+fn restore_and_report(global: Global, restore: restore::Restore) -> Outcome {
+    if let Some(outcome) = restore.end_early(global.output) {
+        return outcome;
+    }
+
+    let drill = restore.drill().map(|(drill, source)| (drill, source, global.client()));
+    let outcome = with_daemon_or_store(global, restore.store(), restore, restore::Restore::run);
+    let Some((drill, source, daemons)) = drill else {
+        return outcome;
+    };
+    on_runtime(async move {
+        drill.report(daemons, source, &outcome).await;
+        outcome
+    })
 }
 
 /// Runs a command that calls the service.

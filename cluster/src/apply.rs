@@ -10,6 +10,7 @@ pub(crate) mod catalog;
 mod checkpoints;
 mod copies;
 pub(crate) mod deployments;
+mod drills;
 mod followers;
 mod grooms;
 mod history;
@@ -46,6 +47,7 @@ fn apply_by(state: &mut State, command: &Command, by: Option<&Requester>) -> Res
     if !answer.is_refused() {
         integrity::after_command(state, command);
         audit::after_command(state, command);
+        drills::after_command(state, command);
     }
     answer
 }
@@ -279,6 +281,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::ResumeCheckpoint { name, id, attempt } => checkpoints::resume(state, name, id, *attempt),
         Command::SetStopBalancer { name, stop } => balancer::set(state, name, *stop),
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),
+        Command::RecordDrill { name, event } => drills::record(state, name, event),
         Command::Follow(command) => followers::apply(state, command),
         Command::CancelRestore { id, ended_ms } => restores::cancel(state, *id, *ended_ms),
         Command::ResumeRestore { id, uses } => restores::resume(state, *id, uses),

@@ -21,6 +21,7 @@ use crate::records::audit::AuditEntry;
 use crate::records::balancer::BalancerStep;
 use crate::records::catalog::CatalogEntry;
 use crate::records::checkpoints::MemberImage;
+pub use crate::records::drills::DrillEvent;
 use crate::records::grooms::GroomReport;
 use crate::records::history::StoreName;
 use crate::records::holds::Hold;
@@ -687,6 +688,8 @@ pub enum Command {
     SetExpiryTime { from_ms: Option<i64>, to_ms: i64 },
     /// Changes a restore that follows its backup.
     Follow(FollowCommand),
+    /// Records that a drill has begun its restore, or has ended.
+    RecordDrill { name: DeploymentName, event: DrillEvent },
 }
 
 impl Stored for Command {

@@ -59,7 +59,7 @@ pub use records::schedules::Schedule;
 pub use records::sharding::Sharding;
 pub use records::snapshots::Snapshot;
 pub use records::{
-    audit, deployments, grooms, integrity, keys, nodes, replica_sets, response, schedules, snapshots, timetable,
+    audit, deployments, drills, grooms, integrity, keys, nodes, replica_sets, response, schedules, snapshots, timetable,
 };
 pub use state::State;
 

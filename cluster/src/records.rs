@@ -10,6 +10,7 @@ pub mod catalog;
 pub mod checkpoints;
 pub mod copies;
 pub mod deployments;
+pub mod drills;
 pub mod followers;
 pub mod grooms;
 pub mod history;

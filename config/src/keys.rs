@@ -184,6 +184,11 @@ pub const CHECKS_RESTORE_TEST_INTERVAL: Key = Key {
     path: "checks.restoreTestInterval",
     meaning: "interval between automatic replay checks; 0s disables them",
 };
+/// How often a drill is expected.
+pub const CHECKS_DRILL_INTERVAL: Key = Key {
+    path: "checks.drillInterval",
+    meaning: "interval at which each deployment is expected to have a drill; 0s expects none",
+};
 /// How often the backup is compared with its source.
 pub const CHECKS_SOURCE_INTERVAL: Key = Key {
     path: "checks.sourceInterval",
@@ -307,7 +312,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 51] = [
+pub const KEYS: [Key; 52] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -339,6 +344,7 @@ pub const KEYS: [Key; 51] = [
     CHECKS_FULL_SCAN_INTERVAL,
     CHECKS_READ_RATE,
     CHECKS_RESTORE_TEST_INTERVAL,
+    CHECKS_DRILL_INTERVAL,
     CHECKS_SOURCE_INTERVAL,
     CHECKS_STORE_INTERVAL,
     ALERTS_WEBHOOK,

@@ -79,6 +79,8 @@ pub struct Settings {
     pub check_bytes_per_second: u64,
     /// Seconds between replay checks; 0 for none.
     pub verification_interval_seconds: u64,
+    /// Seconds within which a drill is expected; 0 for never.
+    pub drill_interval_seconds: u64,
     /// Seconds between comparisons with the source; 0 for none.
     pub comparison_interval_seconds: u64,
     /// Seconds between probes of every store and copy.
@@ -244,6 +246,7 @@ impl Settings {
             })?,
             check_bytes_per_second: lookup.get(keys::CHECKS_READ_RATE, 64 << 20, |text| Ok(size(text)? as u64))?,
             verification_interval_seconds: seconds(&lookup, keys::CHECKS_RESTORE_TEST_INTERVAL, 86_400, "0s")?,
+            drill_interval_seconds: seconds(&lookup, keys::CHECKS_DRILL_INTERVAL, 0, "0s")?,
             comparison_interval_seconds: seconds(&lookup, keys::CHECKS_SOURCE_INTERVAL, 86_400, "0s")?,
             probe_interval_seconds: seconds(
                 &lookup,

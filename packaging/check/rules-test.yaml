@@ -33,6 +33,8 @@ tests:
       - {series: 'headwater_raft_is_leader{job="h"}', values: 0x40}
       - {series: 'headwater_alerts{job="h",kind="loss"}', values: 1x40}
       - {series: 'headwater_alerts{job="h",kind="snapshot_late"}', values: 1x40}
+      - {series: 'headwater_last_drill_passed{job="h",deployment="shop"}', values: 0x40}
+      - {series: 'headwater_last_drill_timestamp_seconds{job="h",deployment="shop"}', values: -800000x40}
       - {series: 'headwater_directory_free_bytes{job="h"}', values: 1000-10x40}
       - {series: 'headwater_directory_bytes{job="h"}', values: 9000x40}
       - {series: 'headwater_store_request_failures_total{job="h"}', values: 0+5x40}
@@ -41,4 +43,4 @@ tests:
       - {series: 'headwater_store_request_duration_seconds_bucket{job="h",le="15"}', values: 0+9x40}
       - {series: 'headwater_store_request_duration_seconds_bucket{job="h",le="+Inf"}', values: 0+9x40}
     promql_expr_test:
-      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 39m, exp_samples: [{labels: '{}', value: 7}]}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 39m, exp_samples: [{labels: '{}', value: 9}]}

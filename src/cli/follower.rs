@@ -36,7 +36,7 @@ pub struct Following {
 /// An idle source has a new point in time this often.
 const EVERY_SECONDS: u64 = 10;
 
-fn whole_seconds(text: &str) -> Result<u64, String> {
+pub(crate) fn whole_seconds(text: &str) -> Result<u64, String> {
     let ms = quantity::milliseconds(text).map_err(|error| error.to_string())?;
     if ms.is_multiple_of(1000) {
         Ok(ms / 1000)

@@ -8,6 +8,7 @@ mod addition;
 pub mod archive;
 mod dbpath;
 mod dbpath_result;
+mod drill;
 mod follow;
 mod if_empty;
 mod mongod_conf;
@@ -42,6 +43,7 @@ use crate::cli::{complete, typed, typed_time};
 use crate::output::{self, Format};
 use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
+use drill::Drill;
 pub use follow::{ended, follow};
 use if_empty::{NothingToDo, TypedAt};
 use mongod_conf::MongodConf;
@@ -58,7 +60,7 @@ pub use text::warnings;
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-uri-file spare.uri
   headwater restore shop --at latest --to-uri-file standby.uri --follow --block-writes
-  headwater restore shop --at latest --to-dbpath ./drill --mongod --verify --output json
+  headwater restore shop --at latest --to-dbpath ./drill --mongod --verify --drill --max-age 1d
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
   headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb --mongod-config /etc/mongod.conf --mongod
@@ -154,6 +156,8 @@ pub struct Restore {
     #[command(flatten)]
     dbpath: Dbpath,
     #[command(flatten)]
+    drill: Drill,
+    #[command(flatten)]
     from: FromStore,
 }
 
@@ -225,6 +229,11 @@ impl Restore {
         Some(wanted)
     }
 
+    /// The drill whose result is to be reported, and the deployment that it names.
+    pub fn drill(&self) -> Option<(Drill, Option<Named>)> {
+        (self.drill.is_on() && !self.dry_run).then(|| (self.drill.clone(), self.source.clone()))
+    }
+
     /// Ends a command with `--if-empty` that has nothing to do, before any store or daemon is asked.
     pub fn end_early(&self, format: Format) -> Option<Outcome> {
         if !self.dbpath.if_empty {
@@ -259,6 +268,8 @@ impl Restore {
     pub async fn run(mut self, client: &Client, format: Format) -> Outcome {
         let began = Instant::now();
         self.require_verifiable()?;
+        self.drill
+            .require_verified(self.verify, self.following.options().is_some())?;
         if self.following.is_incomplete() {
             return Err(CommandError::new(
                 Exit::Usage,
@@ -303,6 +314,7 @@ impl Restore {
         headwater_point::rules::check(&request).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
 
         let mut plan = plan(client, &source, &request).await?;
+        self.drill.judge_plan(client, &source.deployment, &plan).await?;
         let misleading_name = sink.as_ref().and_then(Sink::misleading_name);
         plan.remarks.splice(..0, misleading_name.clone());
         self.check_directories(directories.as_ref(), &conf, &plan).await?;
@@ -320,6 +332,7 @@ impl Restore {
         self.confirm(&source, &plan)?;
 
         let started = start(client, &source, request, &plan).await?;
+        self.drill.announce(client, &started).await;
         let (mut done, written) = match (&sink, directories) {
             (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
             (_, Some(directories)) => self.write_directories(client, directories, &started).await?,
@@ -344,7 +357,7 @@ impl Restore {
             format.print(&result, |result| {
                 self.done_text(&result.restore, began.elapsed()) + &result.text()
             })?;
-            return complete(&result.restore);
+            return self.conclude(&result.restore);
         }
 
         match sink {
@@ -352,7 +365,14 @@ impl Restore {
             Some(Sink::Stdout) => output::remark(&self.done_text(&done, began.elapsed())),
             _ => format.print(&done, |done| self.done_text(done, began.elapsed()))?,
         }
-        complete(&done)
+        self.conclude(&done)
+    }
+
+    fn conclude(&self, done: &RestoreView) -> Outcome {
+        if !verdict::differs(done) {
+            self.drill.judge_result(done)?;
+        }
+        complete(done)
     }
 
     /// Rejects a plan whose data directories cannot be written here, or would not suit the server.

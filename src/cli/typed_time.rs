@@ -22,6 +22,11 @@ pub async fn resolve(client: &Client, name: &DeploymentName, typed: Typed) -> Ou
     }
 }
 
+/// The present time by the source's clock, in milliseconds since 1970.
+pub async fn source_now_ms(client: &Client, name: &DeploymentName) -> i64 {
+    source_ahead_ms(client, name).await + restore_point::now().timestamp().as_millisecond()
+}
+
 /// How far the source's clock is ahead of this machine's. The user is told if it is, or if that is not known.
 async fn source_ahead_ms(client: &Client, name: &DeploymentName) -> i64 {
     // A restore must not fail for want of a status.

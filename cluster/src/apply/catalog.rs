@@ -9,6 +9,7 @@ use super::{schedules, trash};
 use crate::records::balancer::Balancer;
 use crate::records::catalog::CatalogEntry;
 use crate::records::deployments::Deployment;
+use crate::records::drills::Drills;
 use crate::records::replica_sets::ReplicaSet;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::timetable::INTERVAL_DEFAULT_S;
@@ -28,6 +29,7 @@ pub fn placeholder_deployment(now_ms: i64) -> Option<Deployment> {
         stored_as: BTreeMap::new(),
         directory: None,
         filter: None,
+        drills: Drills::default(),
     })
 }
 

@@ -10,6 +10,7 @@ use super::{replica_sets, restores, schedules};
 use crate::queries::deployments::find;
 use crate::records::balancer::Balancer;
 use crate::records::deployments::Deployment;
+use crate::records::drills::Drills;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
@@ -55,6 +56,7 @@ pub(crate) fn add(
         stored_as: BTreeMap::new(),
         directory: directory.cloned(),
         filter: None,
+        drills: Drills::default(),
     };
     state.deployments.insert(name.clone(), deployment);
     Ok(Response::Done)

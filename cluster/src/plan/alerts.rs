@@ -5,6 +5,7 @@
 //! The id of an alert consists of its cause and its subject, so that one problem has one alert.
 
 mod clock_jump;
+mod drills;
 mod evaluate;
 mod followers;
 mod given_source;

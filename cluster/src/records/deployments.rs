@@ -6,6 +6,7 @@ use headwater_model::{DeploymentName, NamespaceFilter, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use super::balancer::Balancer;
+use super::drills::Drills;
 use super::schedules::Schedule;
 use super::sharding::Sharding;
 
@@ -38,4 +39,7 @@ pub struct Deployment {
     /// The collections that are backed up; `None` if it never had a filter. Since level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<NamespaceFilter>,
+    /// Its drills. Since level 6.
+    #[serde(default, skip_serializing_if = "Drills::is_empty")]
+    pub drills: Drills,
 }

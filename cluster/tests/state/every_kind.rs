@@ -264,6 +264,8 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             from_ms: Some(3),
             to_ms: 5,
         },
+        crate::drills::begun(1),
+        crate::drills::ended(5, Some("it is too old")),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -358,10 +360,11 @@ fn name(command: &Command) -> &'static str {
         Command::SupplyKey(_) => NAMES[78],
         Command::SetExpiryTime { .. } => NAMES[79],
         Command::Follow(_) => NAMES[80],
+        Command::RecordDrill { .. } => NAMES[81],
     }
 }
 
-pub const NAMES: [&str; 81] = [
+pub const NAMES: [&str; 82] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -443,4 +446,5 @@ pub const NAMES: [&str; 81] = [
     "SupplyKey",
     "SetExpiryTime",
     "Follow",
+    "RecordDrill",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 25] = [
+const SINCE_0_2_0: [&str; 26] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -25,6 +25,7 @@ const SINCE_0_2_0: [&str; 25] = [
     "PlaceHold",
     "RaiseLevel",
     "RecordClockStep",
+    "RecordDrill",
     "RecordMembers",
     "RecordReadBack",
     "RecordSourceId",

@@ -9,6 +9,7 @@ mod checkpoint_samples;
 mod checkpoints;
 mod clocks;
 mod deployments;
+mod drills;
 mod every_kind;
 mod followers;
 mod golden;

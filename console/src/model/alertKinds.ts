@@ -13,6 +13,8 @@ export const ALERT_KINDS = {
   history_differs: { scope: "cluster", remedy: "stores" },
   stopped: { scope: "deployment", remedy: "deployment" },
   proof_late: { scope: "deployment", remedy: "checks" },
+  drill_failed: { scope: "deployment", remedy: "in_text" },
+  drill_late: { scope: "deployment", remedy: "in_text" },
   loss: { scope: "deployment", remedy: "changes" },
   clocks_differ: { scope: "deployment", remedy: "in_text" },
   trash: { scope: "deployment", remedy: "trash" },

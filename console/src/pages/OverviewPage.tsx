@@ -8,7 +8,7 @@ import { DialogButton } from "../ui/actions";
 import type { FormValues } from "../ui/Form";
 import { Field, Select } from "../ui/fields";
 import { Facts, Screen } from "../ui/layout";
-import { StateBadge } from "../ui/status";
+import { Badge, StateBadge } from "../ui/status";
 import { Detailed, Time } from "../ui/text";
 import { DeploymentList } from "./DeploymentList";
 
@@ -30,6 +30,12 @@ export function OverviewPage() {
           Lag: (row) => (row.lag_seconds === null ? null : formatSpan(row.lag_seconds)),
           Space: ({ storage }) => storage && <Detailed detail={formatGrowth(storage)}>{formatSpace(storage)}</Detailed>,
           "Next snapshot": (row) => <Time of={row.next_snapshot} />,
+          "Last drill": ({ last_drill: drill }) =>
+            drill && (
+              <Detailed detail={<Time of={drill.ended} />}>
+                <Badge tone={drill.verdict === "passed" ? "good" : "bad"}>{drill.verdict}</Badge>
+              </Detailed>
+            ),
           Alerts: (row) => (row.open_alerts ? <a href="#/alerts">{row.open_alerts} open</a> : null),
         }}
       />

@@ -141,6 +141,7 @@ impl Verification {
             next_verification_due: verification_due,
             last_verification: last_verification.cloned(),
             last_verified_restore: integrity.verified_restore.as_ref().map(verified_restore_view),
+            last_drill: crate::drills::last_drill(&state, name),
             damage: integrity
                 .damage
                 .iter()

@@ -14,6 +14,7 @@ mod cluster_losses;
 mod copies;
 mod deployments;
 mod diagnosis;
+mod drills;
 mod followers;
 mod holds;
 mod identity;

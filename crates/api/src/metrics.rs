@@ -90,6 +90,7 @@ impl MetricsPage {
         if self.ctx.control.is_leader() {
             self.add_protection(&mut page);
             self.add_followers(&mut page);
+            self.add_drills(&mut page);
             let survey = self.status.survey(&state, None).await;
             for name in state.deployments.keys() {
                 let shown = survey.health(&state, name, self.ctx.now_ms()).state;
@@ -145,6 +146,27 @@ impl MetricsPage {
                     lag_seconds as f64,
                 );
             }
+        }
+    }
+
+    fn add_drills(&self, page: &mut Page) {
+        for (name, deployment) in &self.ctx.control.state().deployments {
+            let Some(drill) = &deployment.drills.last else {
+                continue;
+            };
+            let labels = [("deployment", name.as_str())];
+            page.gauge(
+                "headwater_last_drill_timestamp_seconds",
+                "When the last drill ended; reported by the leader.",
+                &labels,
+                drill.ended_ms as f64 / 1000.0,
+            );
+            page.gauge(
+                "headwater_last_drill_passed",
+                "1 if the last drill passed, 0 if it failed; reported by the leader.",
+                &labels,
+                f64::from(drill.failure.is_none()),
+            );
         }
     }
 

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use headwater_cluster::State;
 use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::times::rfc3339;
@@ -36,7 +37,7 @@ impl StatusViews {
             let active = state.deployments.get(&deployment.name).filter(|record| record.active);
             let next_ms = active.and_then(|record| record.schedule.timetable.after(self.ctx.now_ms()).next());
             let parts = parts.remove(deployment.name.as_str()).unwrap_or_default();
-            summaries.push(summary(deployment, parts, next_ms));
+            summaries.push(summary(&state, deployment, parts, next_ms));
         }
         summaries.sort_by_cached_key(|summary| (summary.state, Reverse(summary.open_alerts), summary.name.clone()));
 
@@ -66,7 +67,12 @@ struct Parts<'a> {
     alerts: Vec<&'a AlertView>,
 }
 
-fn summary(deployment: &DeploymentStatus, parts: Parts<'_>, next_snapshot_ms: Option<i64>) -> DeploymentSummary {
+fn summary(
+    state: &State,
+    deployment: &DeploymentStatus,
+    parts: Parts<'_>,
+    next_snapshot_ms: Option<i64>,
+) -> DeploymentSummary {
     let trouble = deployment.troubles.first().map(|trouble| &trouble.reason);
     let agents = parts.sets.iter().filter_map(|set| set.agent.as_ref());
     let agents: BTreeMap<_, _> = agents.map(|agent| (&agent.id, agent)).collect();
@@ -78,6 +84,7 @@ fn summary(deployment: &DeploymentStatus, parts: Parts<'_>, next_snapshot_ms: Op
         lag_seconds: parts.sets.iter().filter_map(|set| set.lag_seconds).max(),
         storage: parts.storage.into_iter().reduce(sum),
         next_snapshot: next_snapshot_ms.map(rfc3339),
+        last_drill: crate::drills::last_drill(state, &deployment.name),
         open_alerts: parts.alerts.len(),
         agents: agents.into_values().cloned().collect(),
     }

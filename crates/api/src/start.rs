@@ -300,6 +300,7 @@ fn tuning_from(settings: &Settings) -> Tuning {
             agent_down_s: settings.alert_agent_down_seconds,
             node_down_s: settings.alert_node_down_seconds,
             verification_interval_s: settings.verification_interval_seconds,
+            drill_interval_s: settings.drill_interval_seconds,
             free_space_percent: settings.alert_free_space_percent,
             ..Thresholds::default()
         },

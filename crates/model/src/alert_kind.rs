@@ -141,6 +141,10 @@ kinds! {
         "a user stopped a deployment";
     VerificationLate = "proof_late", Warning, Deployment, Checks,
         "no replay check succeeded for three times the interval";
+    DrillFailed = "drill_failed", Warning, Deployment, InText,
+        "the last drill has failed";
+    DrillLate = "drill_late", Warning, Deployment, InText,
+        "no drill has ended within the expected interval";
     Loss = "loss", Critical, Deployment, Changes,
         "much of the data disappeared at the source, or its oplog does not say what changed there";
     ClocksDiffer = "clocks_differ", Warning, Deployment, InText,

@@ -155,6 +155,7 @@ features! {
         Forwarding: "The leader passes a request on to an owner that the caller does not reach.",
         LossExtents: "A hold records how far its loss reaches, and losses are also judged for clusters, resyncs and followers.",
         GuardedPromotions: "A promotion at `latest` is withdrawn if it meets a loss, or if the source takes further writes.",
+        Drills: "The control state records the last drill of each deployment.",
     }
 }
 

@@ -79,6 +79,7 @@ impl SharedSettings {
             ),
             ("checks.restoreTestInterval", seconds(tuning.verification_interval_s)),
             ("checks.sourceInterval", seconds(tuning.comparison_interval_s)),
+            ("checks.drillInterval", seconds(tuning.thresholds.drill_interval_s)),
             ("alerts.lossShare", format!("{} %", tuning.loss.percent)),
             ("alerts.lossWithin", seconds(tuning.loss.within_s.into())),
             ("alerts.oplogLag", seconds(tuning.thresholds.oplog_behind_s)),

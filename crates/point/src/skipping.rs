@@ -177,6 +177,10 @@ impl Rows for SkippingRows<'_> {
     }
 
     fn passed_over(&self) -> Option<u64> {
-        self.rows.passed_over().filter(|_| !self.has_skipped)
+        if self.has_skipped {
+            None
+        } else {
+            self.rows.passed_over()
+        }
     }
 }

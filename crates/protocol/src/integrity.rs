@@ -259,6 +259,9 @@ pub struct CheckStatus {
     /// The newest restore that has read its target back, whatever it found.
     #[serde(default)]
     pub last_verified_restore: Option<VerifiedRestoreView>,
+    /// The last drill of its deployment.
+    #[serde(default)]
+    pub last_drill: Option<crate::drills::DrillView>,
     /// Known damage.
     pub damage: Vec<DamageView>,
 }

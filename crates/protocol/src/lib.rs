@@ -18,6 +18,7 @@ pub mod agent;
 pub mod comparison;
 pub mod copies;
 pub mod diagnosis;
+pub mod drills;
 pub mod error;
 pub mod follow;
 pub mod frame;

@@ -73,6 +73,9 @@ pub struct DeploymentSummary {
     pub storage: Option<StorageView>,
     /// When the next snapshot is due, as RFC 3339; `null` if the backup is stopped.
     pub next_snapshot: Option<String>,
+    /// Its last drill.
+    #[serde(default)]
+    pub last_drill: Option<crate::drills::DrillView>,
     /// How many of its alerts are open.
     pub open_alerts: usize,
     /// The agents that read its replica sets.

@@ -10,6 +10,7 @@ use headwater_model::{Feature, KeyRole, Level, NamespaceFilter};
 use crate::access::CreateKey;
 use crate::admin::{AddDeployment, ChangeSource, ClusterView, Destination, RestoreOrder, RestoreRequest, Topology};
 use crate::copies::ReclaimRequest;
+use crate::drills::DrillReport;
 use crate::follow::PromotionRequest;
 use crate::integrity::{Acknowledge, CheckRequest, VerificationRequest};
 use crate::past::{ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
@@ -119,6 +120,17 @@ unchanged! {
     TrashRestore { name }
     VerificationRequest { at, replica_set }
     VersionsRequest { namespace, id, since, until, options }
+}
+
+impl Request for DrillReport {
+    fn needs(&self) -> Needs {
+        let DrillReport {
+            restore: _,
+            verdict: _,
+            reason: _,
+        } = self;
+        Needs::default().when(true, "--drill", Feature::Drills)
+    }
 }
 
 impl Request for NamespaceFilter {

@@ -15,6 +15,7 @@ use headwater_protocol::admin::{
 use headwater_protocol::agent::Accepted;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::drills::{DrillReport, DrillStatus};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_protocol::integrity::{
@@ -77,6 +78,8 @@ fn schemas() -> Map<String, Value> {
             RestoreOrder,
             PromotionRequest,
             ReadBackReport,
+            DrillReport,
+            DrillStatus,
             QueryRequest,
             DefinitionsRequest,
             ScanRequest,

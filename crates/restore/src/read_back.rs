@@ -111,8 +111,10 @@ pub async fn compare(
     };
 
     // Rules may hide an `_id`, and an empty collection lacks all of them.
-    let has_ids_to_name = !target.withholds_messages && found.content.documents > 0;
-    let Some(documents) = documents.filter(|_| has_ids_to_name) else {
+    if target.withholds_messages || found.content.documents == 0 {
+        return Ok(Some(difference));
+    }
+    let Some(documents) = documents else {
         return Ok(Some(difference));
     };
 

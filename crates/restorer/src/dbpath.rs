@@ -48,7 +48,11 @@ pub(super) async fn send(
     };
 
     // The command gives the verdict, and reads this remark for it. It comes first, since a long list is cut.
-    let unchecked = sender.unchecked().filter(|_| stored.request.verify);
+    let unchecked = if stored.request.verify {
+        sender.unchecked()
+    } else {
+        None
+    };
     let for_verdict = Vec::from_iter(unchecked.map(|line| format!("{UNCHECKED}{line}")));
     let (left_out, remarks) = sender.finish().await?;
     Ok((left_out, [for_verdict, of_rules, remarks].concat()))

@@ -142,6 +142,8 @@ restore:
 drill:
   deployments: []           # such as [shop]
   schedule: "0 3 * * 0"
+  maxAge: 1d                # a drill fails if the newest point in time is older
+  deadlineSeconds: 0        # a drill fails if it takes longer; default: just under the interval of the schedule
   image: ""                 # has headwater, a shell, and the mongod of your sources
   existingSecret: ""        # holds restorer.key; default: NAME-drill
   args: []                  # such as [--with-users]

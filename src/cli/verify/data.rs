@@ -5,6 +5,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
+use headwater_protocol::drills::DrillView;
 use headwater_protocol::integrity::{CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView};
 use headwater_protocol::read_back::{ReadBackVerdict, VerifiedRestoreView};
 use serde::Serialize;
@@ -374,11 +375,21 @@ fn status_text(status: &CheckStatus) -> String {
         "\nlast verified restore: {}",
         verified_restore_text(status.last_verified_restore.as_ref())
     ));
+    if let Some(drill) = &status.last_drill {
+        out.push_str(&format!("\nlast drill: {}", drill_text(drill)));
+    }
     if !status.damage.is_empty() {
         out.push_str("\n\n");
         out.push_str(&damage_text(&status.damage));
     }
     out
+}
+
+fn drill_text(drill: &DrillView) -> String {
+    match &drill.reason {
+        None => format!("passed at {}", drill.ended),
+        Some(reason) => format!("FAILED at {}: {}", drill.ended, crate::cli::past::printable(reason)),
+    }
 }
 
 fn verified_restore_text(last: Option<&VerifiedRestoreView>) -> String {

@@ -6,6 +6,7 @@ mod clocks;
 mod definitions;
 mod dependencies;
 mod disturbed;
+mod drills;
 mod dumps;
 mod encrypted_fields;
 mod every_target;

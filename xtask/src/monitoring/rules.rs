@@ -5,7 +5,7 @@ use serde_json::json;
 /// Name, severity, minutes for which it must hold, condition, and summary with the cure. Five minutes outlast the restart
 /// of a machine; warnings wait longer, since retries cure most of their causes.
 #[rustfmt::skip]
-const RULES: [(&str, &str, u32, &str, &str); 10] = [
+const RULES: [(&str, &str, u32, &str, &str); 12] = [
     ("NotProtected", "critical", 5,
         "max by (job, deployment) (headwater_deployment_state{state!~'protected|copying'}) == 1",
         "{{ $labels.deployment }} is not protected. Run `headwater status`."),
@@ -22,8 +22,15 @@ const RULES: [(&str, &str, u32, &str, &str); 10] = [
         "up == 0 and on (job, instance) last_over_time(headwater_build_info[1d])",
         "{{ $labels.instance }} does not answer. Run `headwater doctor`."),
     ("AlertOpen", "warning", 5,
-        "max by (job, kind) (headwater_alerts{kind!~'loss|damage|agent_down|oplog_behind|stopped'}) > 0",
+        "max by (job, kind) (headwater_alerts{kind!~'loss|damage|agent_down|oplog_behind|stopped|drill_failed'}) > 0",
         "An alert of the kind {{ $labels.kind }} is open. Run `headwater alerts list`."),
+    ("DrillFailed", "warning", 0,
+        "min by (job, deployment) (headwater_last_drill_passed) == 0",
+        "The last drill of {{ $labels.deployment }} has failed. Run `headwater alerts list`."),
+    // The packaged drills are weekly, and may be two days late.
+    ("DrillOld", "warning", 5,
+        "time() - max by (job, deployment) (headwater_last_drill_timestamp_seconds) > 9 * 86400",
+        "No drill of {{ $labels.deployment }} has ended for nine days. Check its timer or CronJob."),
     // With more than a quarter free, a falling line is mostly an initial sync, which ends.
     ("DiskFillsUp", "warning", 30,
         "predict_linear(headwater_directory_free_bytes[6h], 86400) < 0 \

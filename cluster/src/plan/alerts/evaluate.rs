@@ -14,7 +14,7 @@ use super::given_source::{self, GivenSource};
 use super::problem::Problem;
 use super::stalls::{self, Progress, Standstills};
 use super::stores::{self, StoreSafety};
-use super::{clock_jump, followers, inabilities, key_files};
+use super::{clock_jump, drills, followers, inabilities, key_files};
 use crate::plan::history;
 use crate::plan::needs::AbilitiesByNode;
 use crate::plan::placement::NodeHealth;
@@ -45,6 +45,8 @@ pub struct Thresholds {
     pub problem_s: u64,
     /// Seconds between replay checks; 0 for none.
     pub verification_interval_s: u64,
+    /// Seconds within which a drill is expected; 0 for never.
+    pub drill_interval_s: u64,
     /// The percentage of free space below which a directory is nearly full; 0 for never.
     pub free_space_percent: u64,
 }
@@ -60,6 +62,7 @@ impl Default for Thresholds {
             node_down_s: 300,
             problem_s: 30,
             verification_interval_s: 86_400,
+            drill_interval_s: 0,
             free_space_percent: SPACE_LOW_PERCENT,
         }
     }
@@ -174,6 +177,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
         found.extend(due.map(|problem| problem.about(name)));
         let losses = holds::losses(state, name);
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
+        found.extend(drills::problems(name, deployment, thresholds.drill_interval_s, now_ms));
     }
 
     found.extend(state.trash.iter().map(|(id, entry)| trash_problem(*id, entry)));

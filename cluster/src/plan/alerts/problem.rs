@@ -129,6 +129,8 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::NodeDown
         | AlertKind::NodeUnable
         | AlertKind::VerificationLate
+        | AlertKind::DrillFailed
+        | AlertKind::DrillLate
         | AlertKind::Loss
         | AlertKind::ClocksDiffer
         | AlertKind::Trash

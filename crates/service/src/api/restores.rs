@@ -2,6 +2,7 @@
 
 use headwater_model::Ts;
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
+use headwater_protocol::drills::{DrillReport, DrillStatus};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_protocol::lists::{Namespaces, NamespacesRequest, PlanRequest};
 use headwater_protocol::read_back::ReadBackReport;
@@ -21,6 +22,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/restores", Restore, "restore start", "Starts a restore.", start_restore),
         post("/api/v1/deployments/{name}/promotions/plan", Restore, "restore promotion plan", "Shows what a promotion would do. Nothing is written.", plan_promotion).not_audited(),
         post("/api/v1/deployments/{name}/promotions", Restore, "restore promote", "Orders that the target of a follower becomes an ordinary database. The returned restore ends when it is one.", promote),
+        post("/api/v1/deployments/{name}/drills", Restore, "restore drill", "Records that a drill has begun its restore, or how it has ended.", record_drill),
         get("/api/v1/restores", View, "restores list", "Lists the restores.", restores),
         get("/api/v1/restores/{id}", View, "restores show", "Shows a restore.", restore),
         post("/api/v1/restores/{id}/cancel", Restore, "restore cancel", "Cancels a restore. What it has written stays at the target.", cancel_restore),
@@ -127,6 +129,14 @@ async fn promote(request: Authorized, body: PromotionRequest) -> Answer<RestoreV
     );
     add_restore_to_audit(&request, &view, about);
     Ok(for_caller(&request, view))
+}
+
+async fn record_drill(request: Authorized, report: DrillReport) -> Answer<DrillStatus> {
+    Ok(request
+        .api
+        .restores
+        .record_drill(&request.deployment()?, report)
+        .await?)
 }
 
 async fn restores(request: Authorized) -> Answer<Vec<RestoreView>> {

@@ -1,3 +1,26 @@
+{{- /* The seconds between two runs of a cron schedule, by its finest field that repeats. A list counts as evenly spaced. */}}
+{{- define "headwater.cronInterval" }}
+{{- $named := dict "@hourly" "0 * * * *" "@daily" "0 0 * * *" "@midnight" "0 0 * * *" "@weekly" "0 0 * * 0" "@monthly" "0 0 1 * *" "@yearly" "0 0 1 1 *" "@annually" "0 0 1 1 *" }}
+{{- $fields := regexSplit " +" (get $named (trim .) | default (trim .) | replace "?" "*") -1 }}
+{{- /* A time zone may precede the fields. Any other form counts as weekly. */}}
+{{- $fields = ternary $fields (list "0" "0" "*" "*" "0") (ge (len $fields) 5) }}
+{{- $fields = slice $fields (sub (len $fields) 5) }}
+{{- /* Each field with the seconds of its unit, and of its whole range. A month counts as its shortest. */}}
+{{- $day := ternary (list (index $fields 2) 86400 2419200) (list (index $fields 4) 86400 604800) (eq (index $fields 4) "*") }}
+{{- $interval := 0 }}
+{{- range list (list (index $fields 0) 60 3600) (list (index $fields 1) 3600 86400) $day }}
+{{- $field := index . 0 }}
+{{- if $interval }}
+{{- else if contains "," $field }}
+{{- $interval = div (index . 2) (len (splitList "," $field)) }}
+{{- else if contains "/" $field }}
+{{- $interval = mul (index . 1) (atoi (last (splitList "/" $field))) }}
+{{- else if regexMatch "[*-]" $field }}
+{{- $interval = index . 1 }}
+{{- end }}
+{{- end }}
+{{- $interval | default (index $day 2) }}
+{{- end }}
 {{- $drill := .Values.drill | default dict }}
 {{- range $deployment := $drill.deployments }}
 {{- $name := include "headwater.name" $ }}
@@ -6,6 +29,12 @@
 {{- $job := print $name "-drill-" $deployment }}
 {{- if not (regexMatch "^[a-z0-9-]{1,51}[a-z0-9]$" $job) }}
 {{- $job = print (trunc 37 $name | trimSuffix ".") "-drill-" (sha256sum $job | trunc 8) }}
+{{- end }}
+{{- $deadline := int64 ($drill.deadlineSeconds | default 0) }}
+{{- if not $deadline }}
+{{- /* Two hours of a week are left for the pod to end. */}}
+{{- $interval := atoi (include "headwater.cronInterval" $drill.schedule) }}
+{{- $deadline = sub $interval (add1 (div (sub $interval 1) 84)) }}
 {{- end }}
 {{- $about := dict "headwater/deployment" $deployment }}
 ---
@@ -25,6 +54,8 @@ spec:
     metadata:
       labels: {{ include "headwater.labels" (list $ "drill") }}
     spec:
+      # A pod that never starts would otherwise block all later drills.
+      activeDeadlineSeconds: {{ $deadline }}
       backoffLimit: 2
       podFailurePolicy:
         rules:
@@ -56,6 +87,9 @@ spec:
                 {{- end }}
               env:
                 - {name: TMPDIR, value: /mnt/drill}
+                # Variables instead of options, which an image of 0.5.0 would reject.
+                - {name: HEADWATER_DRILL, value: "true"}
+                - {name: HEADWATER_MAX_AGE, value: {{ $drill.maxAge | default "1d" | quote }}}
                 {{- range $drill.env }}
                 - {{ toJson . }}
                 {{- end }}

@@ -104,6 +104,7 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
         plane.write("all.yaml", plane.helm("template prod", &format!("-f {values}")).await?)?;
         plane.kubectl(&format!("{VALIDATE} -f all.yaml")).await?;
     }
+    a_drill_ends_before_the_next(&plane).await?;
     let rendered = plane
         .helm("template prod", "-f values.yaml --set recovery.mode=drill")
         .await?;
@@ -376,6 +377,40 @@ async fn rendered_manifests_back_up_after_one_kubectl_apply() -> Result<()> {
     a_drill_is_verified(&node, &user).await
 }
 
+/// The deadline of the CronJob follows from its schedule. Its options are those that an image of 0.5.0 knows.
+async fn a_drill_ends_before_the_next(plane: &ControlPlane) -> Result<()> {
+    let released = std::fs::read_to_string(super::workspace().join("tests/interfaces/0.5.0/commands.txt"))?;
+    for (schedule, chosen, hours) in [
+        ("0 3 * * 0", 0, 168),
+        ("@daily", 0, 24),
+        ("30 */6 * * *", 0, 6),
+        ("0 3 * * MON-FRI", 0, 24),
+        ("0 3 * * 1,4", 0, 84),
+        ("0 3 1 * *", 0, 28 * 24),
+        ("@every 90h", 0, 168),
+        ("0 3 * * 0", 3599, 1),
+    ] {
+        let drill = json!({ "schedule": schedule, "deadlineSeconds": chosen });
+        plane.write("schedule.yaml", json!({ "drill": drill }))?;
+        let values = "-f values.yaml -f drill.yaml -f schedule.yaml -s templates/drill.yaml";
+        let rendered: Value = serde_saphyr::from_str(&plane.helm("template prod", values).await?)?;
+
+        let job = &rendered["spec"]["jobTemplate"]["spec"];
+        let deadline = job["activeDeadlineSeconds"].as_u64().context("no deadline")?;
+        ensure!(
+            (hours * 3500..hours * 3600).contains(&deadline),
+            "{schedule}: {deadline}"
+        );
+
+        let arguments = job["template"]["spec"]["containers"][0]["args"].as_array();
+        for argument in arguments.context("no arguments")?.iter().filter_map(Value::as_str) {
+            let name = argument.split('=').next().unwrap_or_default();
+            ensure!(!name.starts_with("--") || released.contains(name), "{name}");
+        }
+    }
+    Ok(())
+}
+
 /// Runs the CronJob once, with a key that may only restore.
 async fn a_drill_is_verified(node: &Node<'_>, user: &Headwater) -> Result<()> {
     let plane = node.plane;
@@ -405,6 +440,8 @@ async fn a_drill_is_verified(node: &Node<'_>, user: &Headwater) -> Result<()> {
     let report: Value = serde_json::from_str(&node.job("drill").await?)?;
     let last = &user.json(&["verify", "status"]).await?["last_verified_restore"];
     ensure!(last["restore"] == report["id"] && last["verdict"] == "equal", "{last}");
+    let last = &user.json(&["verify", "status"]).await?["last_drill"];
+    ensure!(last["restore"] == report["id"] && last["verdict"] == "passed", "{last}");
 
     plane.kubectl("delete job now --cascade=foreground").await?;
     plane

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, doc};
-use headwater_tests::Ended;
+use headwater_tests::{Ended, Headwater};
 use serde_json::{Value, json};
 
 use crate::dbpath::shop::commands;
-use crate::operations::workspace;
+use crate::restore::drills::packaged_drill;
 use crate::setup::case::{Case, count, fill, json, says};
 use crate::versions::double::{Double, text};
 
@@ -260,7 +260,7 @@ async fn a_flipped_key_in_a_data_directory_gives_code_9(release: &str) -> Result
     says(&case.headwater.run(["restores", "wait", "2"]).await?, 9, &["by_code"])?;
     status_says(&case, "restore 5 DIFFERED").await?;
 
-    let drill = the_drill_of_the_packages(&case).await?;
+    let drill = Headwater::end(packaged_drill(&case, "")?).await?;
     says(&drill, 0, &[])?;
     let done = json(&drill)?;
     ensure!(
@@ -270,19 +270,3 @@ async fn a_flipped_key_in_a_data_directory_gives_code_9(release: &str) -> Result
     status_says(&case, "restore 6 was equal").await
 }
 on_every_release!(a_flipped_key_in_a_data_directory_gives_code_9);
-
-/// Runs the command of the systemd unit.
-async fn the_drill_of_the_packages(case: &Case) -> Result<Ended> {
-    let unit = fs::read_to_string(workspace().join("packaging/systemd/headwater-drill@.service"))?;
-    let line = unit
-        .lines()
-        .find_map(|line| line.strip_prefix("ExecStart=/usr/bin/headwater "));
-    let mongod = xtask::mongod::install(case.source.release())?.join("mongod");
-    let line = line
-        .context("the unit has no command")?
-        .replace("%i", "default")
-        .replace("%C", &case.path("cache")?)
-        .replace("${DRILL_MONGOD}", &mongod.to_string_lossy())
-        .replace("$DRILL_OPTIONS", "");
-    case.headwater.run(line.split_whitespace()).await
-}
