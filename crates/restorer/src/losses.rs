@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::sharding::{Role, member_of};
 use headwater_cluster::{Hold, HoldCause, holds};
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Optime, Ts};
@@ -128,14 +129,22 @@ pub(crate) fn nothing_left(plan: &RestorePlanView) -> RequestError {
 
 /// Whether a request asks for nothing but accounts and settings, and the point in time has some. Beside collections they prove
 /// nothing: a server that has lost its volume returns with its root user.
-pub(crate) fn brings_wanted_accounts(request: &RestoreRequest, chosen: &Chosen) -> bool {
+pub(crate) fn brings_wanted_accounts(subject: &Subject, request: &RestoreRequest, chosen: &Chosen) -> bool {
     let is_of_server = |pattern: &String| pattern.starts_with("admin.") || pattern.starts_with("config.");
     let includes_no_database = !request.include.is_empty() && request.include.iter().all(is_of_server);
     let has_settings = chosen
         .items
         .iter()
         .any(|item| item.kind == Kind::Settings && has_documents(item));
-    (request.skip_collections || includes_no_database) && (has_settings || !chosen.accounts.is_empty())
+    let wants_nothing_else = request.skip_collections || includes_no_database || is_config_servers(subject);
+    wants_nothing_else && (has_settings || !chosen.accounts.is_empty())
+}
+
+/// Whether only the config servers of a cluster are restored, which have no documents of users to lose.
+fn is_config_servers(subject: &Subject) -> bool {
+    let Subject::Set(set) = subject else { return false };
+    let state = set.ctx.control.state();
+    member_of(&state, &set.id).is_some_and(|member| member.role == Role::ConfigServers)
 }
 
 fn has_documents(item: &Item) -> bool {

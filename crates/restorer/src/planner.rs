@@ -340,7 +340,8 @@ async fn try_contents(
     contents: &RestoreContents,
     view: &mut RestorePlanView,
 ) -> Result<TrialOutcome, RequestError> {
-    let needs_documents = !view.after_losses.is_empty() && !losses::brings_wanted_accounts(request, &contents.chosen);
+    let needs_documents =
+        !view.after_losses.is_empty() && !losses::brings_wanted_accounts(subject, request, &contents.chosen);
     let mut filled = BTreeSet::new();
     if needs_documents {
         filled = losses::filled(request, &contents.chosen);
