@@ -4,7 +4,7 @@
 //! has no pre-vote either. If the others can call a member that cannot call them, as behind a one-sided firewall, that member would
 //! raise its term at every timeout, and its answers would depose every leader that they elect.
 //!
-//! So no member stands while another voter is storing a vote. A follower stands once when its leader falls silent, and after that
+//! So no member stands while another voter is storing a vote, hears a leader, or awaits its successor. A follower stands once when its leader falls silent, and after that
 //! only if a majority answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::activity::Activity;
 use super::network::{CallError, Peer};
 use super::settings::Settings;
-use super::wire::{Kind, STORING_VOTE, VoteAnswer, VoteCall};
+use super::wire::{HEARS_LEADER, KNOWS_OF_ELECTION, Kind, VoteAnswer, VoteCall};
 use super::{LogId, Membership, Raft, Vote, leader_of};
 use crate::records::nodes::NodeId;
 
@@ -34,14 +34,14 @@ const TIMEOUTS_IF_BEHIND: u32 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Voter {
     Ready { last: Option<LogId> },
-    StoringVote,
+    Objecting,
     Silent,
 }
 
 /// What a member can expect of a candidacy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prospect {
-    /// It would reach no majority, or disturb an election that is under way.
+    /// It would reach no majority, or disturb a leader or an election that is under way.
     Futile,
     /// Another voter has a longer log.
     Behind,
@@ -64,6 +64,7 @@ pub(crate) struct Elections {
     /// Until then, the others have the first chance.
     yields_until: Mutex<Instant>,
     is_handing_over: AtomicBool,
+    awaits_successor: AtomicBool,
     /// The vote that this member had when it last stood. The candidacy may still wait for the disk.
     stood_after: Mutex<Option<Vote>>,
 }
@@ -82,6 +83,7 @@ impl Elections {
             last_heard: Mutex::new(Instant::now()),
             yields_until: Mutex::new(Instant::now()),
             is_handing_over: AtomicBool::new(false),
+            awaits_successor: AtomicBool::new(false),
             stood_after: Mutex::default(),
         }
     }
@@ -113,10 +115,30 @@ impl Elections {
         Ok(())
     }
 
+    /// Why another member should put its candidacy off, if it should. That member may be cut off from the candidate or the leader
+    /// that it would defeat.
+    pub(crate) fn objection(&self) -> Option<String> {
+        if self.is_voting() || self.awaits_successor.load(Ordering::Relaxed) {
+            return Some(KNOWS_OF_ELECTION.to_owned());
+        }
+        self.heard_leader().map(|leader| format!("{HEARS_LEADER}{leader}"))
+    }
+
     /// Whether this member stores a vote, or has a candidacy that waits for an earlier flush.
-    pub(crate) fn is_voting(&self) -> bool {
+    fn is_voting(&self) -> bool {
         let has_stood = *self.stood_after.lock() == Some(self.activity.vote());
         self.activity.is_storing_vote() || (has_stood && self.activity.waits_for_disk())
+    }
+
+    /// Its leader, if that has called lately. Raft's own lease does not suffice, since it runs out during a slow flush.
+    fn heard_leader(&self) -> Option<NodeId> {
+        let leader = leader_of(&self.activity.vote())?;
+        (self.last_heard.lock().elapsed() < self.longest_timeout).then_some(leader)
+    }
+
+    /// While this member waits for the successor that it has named, the others start no election.
+    pub(crate) fn set_awaiting_successor(&self, awaits: bool) {
+        self.awaits_successor.store(awaits, Ordering::Relaxed);
     }
 
     /// Stands, unless the vote is no longer `vote`.
@@ -164,8 +186,8 @@ impl Elections {
                 sleep_until(deadline).await;
             } else if !self.may_stand().await? {
                 sleep(self.heartbeat).await;
-            } else if self.has_election_begun().await {
-                self.until_votes_are_stored().await;
+            } else if self.does_any_voter_object().await {
+                self.until_no_voter_objects().await;
                 // The winner needs a moment to call.
                 earliest = Instant::now() + self.random_timeout();
             } else if *self.last_heard.lock() == heard {
@@ -174,17 +196,17 @@ impl Elections {
         }
     }
 
-    /// Waits while another voter is storing a vote.
-    pub(crate) async fn until_votes_are_stored(&self) {
-        while self.has_election_begun().await {
+    /// Waits while another voter objects to candidacies.
+    pub(crate) async fn until_no_voter_objects(&self) {
+        while self.does_any_voter_object().await {
             sleep(self.heartbeat).await;
         }
     }
 
-    async fn has_election_begun(&self) -> bool {
+    async fn does_any_voter_object(&self) -> bool {
         // The silent leader takes all of this time, so it is no more than the longest round trip that is supported.
         let others = self.probe_voters(self.heartbeat * 2 / 3).await;
-        others.values().any(|voter| *voter == Voter::StoringVote)
+        others.values().any(|voter| *voter == Voter::Objecting)
     }
 
     /// An election has failed if a timeout passes in which it could have ended.
@@ -265,7 +287,13 @@ impl Elections {
             Ok(VoteAnswer { last, .. }) => Voter::Ready {
                 last: last.map(LogId::from),
             },
-            Err(CallError::Refused { reason, .. }) if reason == STORING_VOTE => Voter::StoringVote,
+            Err(CallError::Refused { reason, .. }) => match reason.strip_prefix(HEARS_LEADER) {
+                // This member has just lost the lead, so no follower has a longer log.
+                Some(leader) if leader == self.node.to_string() => Voter::Ready { last: None },
+                Some(_) => Voter::Objecting,
+                None if reason == KNOWS_OF_ELECTION => Voter::Objecting,
+                None => Voter::Silent,
+            },
             Err(_) => Voter::Silent,
         }
     }
@@ -280,7 +308,7 @@ fn prospect(own: NodeId, own_last: Option<LogId>, others: &BTreeMap<u64, Voter>,
                 ready.insert(*id);
                 is_behind |= *last > own_last;
             }
-            Voter::StoringVote => return Prospect::Futile,
+            Voter::Objecting => return Prospect::Futile,
             Voter::Silent => {}
         }
     }
@@ -321,7 +349,7 @@ mod tests {
         assert_eq!(with(ready(5), Voter::Silent), Prospect::Good);
         assert_eq!(with(ready(4), ready(6)), Prospect::Behind);
         assert_eq!(with(Voter::Silent, Voter::Silent), Prospect::Futile);
-        assert_eq!(with(ready(5), Voter::StoringVote), Prospect::Futile);
+        assert_eq!(with(ready(5), Voter::Objecting), Prospect::Futile);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::activity::Activity;
 use super::elections::is_majority;
-use super::network::Peer;
+use super::network::{CallError, Peer};
 use super::node::Metrics;
 use super::settings::Settings;
 use super::wire::{AppendAnswer, AppendCall, Kind, VoteAnswer, VoteCall};
@@ -101,7 +101,8 @@ impl KeepAlive {
             let answer = peer
                 .call::<VoteAnswer>(Kind::Vote, &VoteCall::probe(), 2 * self.heartbeat)
                 .await;
-            answer.is_ok().then_some(id)
+            // A follower that still hears this leader refuses the probe, which is an answer too.
+            matches!(answer, Ok(_) | Err(CallError::Refused { .. })).then_some(id)
         });
 
         let reached = BTreeSet::from_iter(join_all(probes).await.into_iter().flatten().chain([self.node.0]));

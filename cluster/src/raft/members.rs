@@ -208,6 +208,7 @@ impl Members {
     /// Lets this member lead again, some time after [`Members::disable_elections`].
     pub(crate) fn enable_elections(&self) {
         self.elections.yield_for(TIMEOUTS_AFTER_HANDOVER);
+        self.elections.set_awaiting_successor(false);
         self.set_handing_over(false);
     }
 
@@ -228,6 +229,7 @@ impl Members {
         }
 
         self.set_handing_over(true);
+        self.elections.set_awaiting_successor(successor.is_some());
         sleep(self.lease).await;
 
         for other in others {
@@ -240,7 +242,7 @@ impl Members {
         // candidate still stores its vote would make the others refuse theirs, so a lease of the patience comes after that.
         let patience = async {
             sleep(ELECTION_PATIENCE.saturating_sub(self.lease)).await;
-            let _ = timeout(2 * FLUSH_PATIENCE, self.elections.until_votes_are_stored()).await;
+            let _ = timeout(2 * FLUSH_PATIENCE, self.elections.until_no_voter_objects()).await;
             sleep(self.lease).await;
         };
         tokio::select! {
@@ -248,5 +250,6 @@ impl Members {
             _ = metrics.wait_for(|metrics| metrics.state != ServerState::Leader) => {}
             () = patience => {}
         }
+        self.elections.set_awaiting_successor(false);
     }
 }

@@ -14,9 +14,7 @@ use super::error::ControlError;
 use super::mail::{ProposerMessage, Written};
 use super::records::VoteRecord;
 use super::runtime;
-use super::wire::{
-    self, Answer, AppendAnswer, AppendCall, ImageCall, Kind, STORING_VOTE, SubmitAnswer, VoteAnswer, VoteCall,
-};
+use super::wire::{self, Answer, AppendAnswer, AppendCall, ImageCall, Kind, SubmitAnswer, VoteAnswer, VoteCall};
 use super::{Raft, Snapshot, Vote};
 use crate::codec::{self, CodecError};
 use crate::command::Command;
@@ -75,8 +73,10 @@ impl Server {
     }
 
     async fn vote(&self, call: VoteCall) -> Answer<VoteAnswer> {
-        if call == VoteCall::probe() && self.elections.is_voting() {
-            return Err(STORING_VOTE.to_owned());
+        if call == VoteCall::probe()
+            && let Some(objection) = self.elections.objection()
+        {
+            return Err(objection);
         }
 
         self.raft

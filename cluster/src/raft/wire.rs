@@ -80,8 +80,10 @@ impl VoteCall {
     }
 }
 
-/// The reason with which a member refuses a probe while it flushes a vote.
-pub(crate) const STORING_VOTE: &str = "it is storing a vote";
+/// The reason with which a voter refuses a probe while it flushes a vote, or awaits its successor.
+pub(crate) const KNOWS_OF_ELECTION: &str = "an election is under way";
+/// The same while its leader calls it. The number of that leader follows.
+pub(crate) const HEARS_LEADER: &str = "it hears leader ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteAnswer {

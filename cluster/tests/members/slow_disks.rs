@@ -321,6 +321,29 @@ async fn on_fast_disks_a_silent_leader_is_replaced_within_its_lease_and_one_time
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_from_the_successor_leaves_the_lead_to_it() {
+    let (named, cut_off) = (NodeId(2), NodeId(3));
+    let disks = [
+        [3800, 1400, 900],
+        [2000, 2000, 0],
+        [0, 2000, 0],
+        [2000, 0, 0],
+        [0, 0, 0],
+    ];
+    for (seed, flushes_ms) in (0..SEEDS).zip(disks.into_iter().cycle()) {
+        let cluster = Cluster::with(seed, &flushes_ms).await;
+        cluster.network.interrupt(named.0, cut_off.0);
+        cluster.network.interrupt(cut_off.0, named.0);
+
+        cluster.control(NodeId(1)).step_down(Some(named)).await;
+        assert_eq!(cluster.successor(Some(NodeId(1))).await, named, "{}", cluster.case);
+        sleep(ELECTION_WITHIN).await;
+        assert_eq!(cluster.leader(), Some(named), "{}", cluster.case);
+        cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_calls_arrive_but_who_gets_no_answers_is_replaced() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::drawn(seed).await;
