@@ -80,12 +80,13 @@ impl Trial<'_> {
                 self.catch_up(id).await?;
             }
 
+            // The workload goes on, so a promotion at `latest` would be withdrawn.
             let at = if round.is_multiple_of(2) {
-                "latest".to_owned()
+                self.catch_up(id).await?
             } else {
-                first.to_string()
+                first
             };
-            self.promote_and_compare(&at).await?;
+            self.promote_and_compare(&at.to_string()).await?;
         }
         self.daemons.require_running()
     }
