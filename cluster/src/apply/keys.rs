@@ -105,14 +105,18 @@ fn remember_revoked(state: &mut State, key: Key) {
 pub(crate) fn supply(state: &mut State, supplied: &SuppliedKey) -> Answer {
     nodes::find(state, supplied.node)?;
 
-    if let Verdict::New { replaces } = key_files::judge(state, supplied) {
-        // The former key must stay if the new one is rejected.
-        let mut exchanged = state.clone();
-        if let Some(former) = replaces {
-            remove(&mut exchanged, &former)?;
+    match key_files::judge(state, supplied) {
+        Verdict::New { replaces } => {
+            // The former key must stay if the new one is rejected.
+            let mut exchanged = state.clone();
+            if let Some(former) = replaces {
+                remove(&mut exchanged, &former)?;
+            }
+            add(&mut exchanged, &supplied.id, &supplied.key)?;
+            *state = exchanged;
         }
-        add(&mut exchanged, &supplied.id, &supplied.key)?;
-        *state = exchanged;
+        Verdict::NamedOtherwise { replaces: Some(former) } => _ = remove(state, &former)?,
+        Verdict::NamedOtherwise { replaces: None } | Verdict::Present | Verdict::Outdated => {}
     }
 
     let file = key_files::updated_record(state, supplied);

@@ -14,8 +14,8 @@ use crate::state::State;
 pub(crate) enum Verdict {
     /// It is valid under the name of the file.
     Present,
-    /// It is valid under another name, which it keeps.
-    NamedOtherwise,
+    /// It is valid under another name, which it keeps. The key with this id was the file's until now.
+    NamedOtherwise { replaces: Option<String> },
     /// It becomes valid, in place of the key with this id.
     New { replaces: Option<String> },
     /// It was revoked, or nothing shows that it came after the present key.
@@ -31,7 +31,9 @@ pub(crate) fn judge(state: &State, supplied: &SuppliedKey) -> Verdict {
         return if known.name == key.name {
             Verdict::Present
         } else {
-            Verdict::NamedOtherwise
+            Verdict::NamedOtherwise {
+                replaces: former_key(state, supplied),
+            }
         };
     }
 
@@ -60,6 +62,18 @@ pub(crate) fn judge(state: &State, supplied: &SuppliedKey) -> Verdict {
     }
 }
 
+/// The id of the valid key that this very file has supplied before.
+fn former_key(state: &State, supplied: &SuppliedKey) -> Option<String> {
+    if !state.has(Feature::CreatedKeyInFile) {
+        return None;
+    }
+
+    let accepted = record(state, supplied).accepted?;
+    let mut keys = state.keys.iter();
+    let (id, _) = keys.find(|(_, known)| known.name == supplied.key.name && known.hash == accepted)?;
+    Some(id.clone())
+}
+
 fn record(state: &State, supplied: &SuppliedKey) -> KeyFile {
     let known = state.key_files.get(&(supplied.node, supplied.key.name.clone()));
     known.cloned().unwrap_or_default()
@@ -73,7 +87,7 @@ pub(crate) fn updated_record(state: &State, supplied: &SuppliedKey) -> KeyFile {
     match judge(state, supplied) {
         Verdict::Present | Verdict::New { .. } => file.accepted = Some(supplied.key.hash.clone()),
         Verdict::Outdated => file.outdated_in = state.nodes.get(&supplied.node).map(|node| node.start),
-        Verdict::NamedOtherwise => {}
+        Verdict::NamedOtherwise { .. } => {}
     }
     file
 }
@@ -81,7 +95,8 @@ pub(crate) fn updated_record(state: &State, supplied: &SuppliedKey) -> KeyFile {
 /// The commands that tell the cluster of a file; none if they would change nothing.
 pub fn plan(state: &State, supplied: SuppliedKey) -> Vec<Command> {
     if state.has(Feature::KeyFiles) {
-        if updated_record(state, &supplied) == record(state, &supplied) {
+        let revokes = matches!(judge(state, &supplied), Verdict::NamedOtherwise { replaces: Some(_) });
+        if !revokes && updated_record(state, &supplied) == record(state, &supplied) {
             return Vec::new();
         }
         return vec![Command::SupplyKey(supplied)];

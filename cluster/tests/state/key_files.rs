@@ -149,3 +149,23 @@ fn the_oldest_revoked_key_of_a_kind_makes_room_and_a_recovery_keeps_the_others()
     assert!(state.revoked_keys.contains_key(&"aa".repeat(32)));
     assert_eq!(recovered(&Catalog::of(&state)).revoked_keys, state.revoked_keys);
 }
+
+#[test]
+fn a_created_key_in_a_file_revokes_the_key_of_that_file_and_stays_itself() {
+    // The file of node 1 has never had `bb`, and an older daemon would not revoke it.
+    for (level, node, left) in [
+        (Level::OWN, 2, &["cc"][..]),
+        (Level::OWN, 1, &["bb", "cc"]),
+        (Level::FIFTH, 2, &["bb", "cc"]),
+    ] {
+        let mut state = rotated(level);
+        let SuppliedKey { id, mut key, .. } = supplied(node, "cc");
+        key.name = "created".parse().unwrap();
+        done(&mut state, &Command::AddKey { id, key });
+
+        read_file(&mut state, node, "cc");
+        assert_eq!(valid(&state), left, "{level:?}, node {node}");
+        read_file(&mut state, node, "dd");
+        assert!(valid(&state).contains(&"cc"));
+    }
+}

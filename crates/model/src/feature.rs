@@ -156,6 +156,8 @@ features! {
         LossExtents: "A hold records how far its loss reaches, and losses are also judged for clusters, resyncs and followers.",
         GuardedPromotions: "A promotion at `latest` is withdrawn if it meets a loss, or if the source takes further writes.",
         Drills: "The control state records the last drill of each deployment.",
+        CreatedKeyInFile: "A file that gets a key from `access create` revokes the key that it had.",
+        PendingRotations: "The control state records the rotations that have not reached the store.",
     }
 }
 
