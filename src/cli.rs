@@ -10,7 +10,7 @@ mod cluster;
 mod complete;
 #[cfg(test)]
 mod conventions;
-mod daemon;
+pub(crate) mod daemon;
 mod deployment;
 mod deployment_name;
 mod doctor;
@@ -50,7 +50,7 @@ mod tests;
 mod texts;
 mod timeline;
 mod trash;
-mod typed;
+pub(crate) mod typed;
 mod typed_time;
 mod uri;
 mod usage_error;

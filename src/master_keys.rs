@@ -5,14 +5,19 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Once;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use headwater_config::MasterKeySource;
+use headwater_config::keys::ENCRYPTION_MASTER_KEY;
+use headwater_config::settings::text_of;
 use headwater_host::Host;
 use headwater_host::real::read_text;
 use headwater_model::{MasterKeyId, written};
 use headwater_store::sealed::{KeyError, Keyring, MasterKey, MasterKeys, Secret, key_file};
+
+use crate::cli::daemon;
 
 /// How long the command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,9 +30,14 @@ pub fn keyring(source: Option<&MasterKeySource>, host: &Host) -> Keyring {
             path: path.clone(),
             host: host.clone(),
         }),
-        Some(MasterKeySource::Command { command, current }) => Keyring::new(KeyCommand {
+        Some(MasterKeySource::Command {
+            command,
+            current,
+            settings_file,
+        }) => Keyring::new(KeyCommand {
             command: command.clone(),
             current: current.clone(),
+            settings_file: settings_file.clone(),
         }),
     }
 }
@@ -43,9 +53,17 @@ pub async fn current(source: &MasterKeySource, host: &Host) -> Result<MasterKeyI
             .current()
             .await
         }
-        MasterKeySource::Command { command, current } => {
-            let keys = KeyCommand { command, current };
-            Ok(keys.key(&keys.current).await?.id)
+        MasterKeySource::Command {
+            command,
+            current,
+            settings_file,
+        } => {
+            let keys = KeyCommand {
+                command,
+                current,
+                settings_file,
+            };
+            Ok(keys.key(&keys.current().await?).await?.id)
         }
     }
 }
@@ -72,7 +90,11 @@ fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
         std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == metadata.uid()) && metadata.uid() != 0;
     let (forbidden_bits, fix) = if is_own { (0o077, "600") } else { (0o007, "o-rwx") };
     if metadata.mode() & forbidden_bits != 0 {
-        tracing::warn!(file = %path.display(), "other users of the machine can read the master keys; chmod {fix}");
+        // A daemon reads the file every few seconds.
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(file = %path.display(), "other users of the machine can read the master keys; chmod {fix}");
+        });
     }
 
     let text = read_text(path).map_err(|error| error.to_string())?;
@@ -103,13 +125,32 @@ impl MasterKeys for KeyFile {
 /// Keys that a command prints.
 struct KeyCommand {
     command: String,
+    /// The current key at the start of this process.
     current: MasterKeyId,
+    settings_file: Option<PathBuf>,
+}
+
+/// The current key as the settings name it now. A restart would lose a data key that is left only in memory, so a rotation must not
+/// need one.
+fn named_in(file: &Path) -> Result<MasterKeyId, KeyError> {
+    let name = daemon::resolve_from_sources([], Some(file), |sources| text_of(sources, ENCRYPTION_MASTER_KEY));
+    let id = name
+        .map_err(|error| error.message)
+        .and_then(|name| MasterKeyId::new(&name).map_err(|error| error.to_string()));
+    id.map_err(|error| KeyError(format!("encryption.masterKey cannot be read: {error}")))
 }
 
 #[async_trait]
 impl MasterKeys for KeyCommand {
     async fn current(&self) -> Result<MasterKeyId, KeyError> {
-        Ok(self.current.clone())
+        match &self.settings_file {
+            Some(file) => named_in(file),
+            None => Ok(self.current.clone()),
+        }
+    }
+
+    fn is_remote(&self) -> bool {
+        true
     }
 
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
@@ -165,6 +206,7 @@ mod tests {
         KeyCommand {
             command: format!("sh {}", script.display()),
             current: id("k1"),
+            settings_file: None,
         }
     }
 
@@ -198,6 +240,7 @@ mod tests {
         let keys = KeyCommand {
             command: "TOKEN=secret false --token secret".to_owned(),
             current: id("k1"),
+            settings_file: None,
         };
         let fault = keys.key(&id("k1")).await.unwrap_err().to_string();
         assert!(fault.contains("TOKEN") && !fault.contains("secret"), "{fault}");

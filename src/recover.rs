@@ -87,6 +87,11 @@ impl Recovery {
         Ok(())
     }
 
+    /// Whether the store has a data key.
+    pub fn has_encrypted_deployments(&self) -> bool {
+        !self.contents.keys.is_empty()
+    }
+
     /// What a recovery would do.
     pub fn plan(&self) -> Result<RecoveryPlan, EmptyStore> {
         plan_recovery(&self.contents, self.host.clock.now_ms())

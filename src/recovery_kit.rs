@@ -8,7 +8,10 @@ use headwater_config::paths::{SELF_CONTAINED, with_files};
 use headwater_config::settings::text_of;
 use headwater_config::{MasterKeySource, Settings, SettingsError, Sources};
 use headwater_model::StoreUri;
+use headwater_model::store_uri::S3Store;
 use serde_json::json;
+
+use crate::cli::typed;
 
 /// The name of the kit's settings file.
 pub const SETTINGS: &str = "recovery.yaml";
@@ -19,15 +22,66 @@ pub struct Kit {
     pub settings: String,
     /// The name and the text of a settings file for each second copy.
     pub second_settings: Vec<(String, String)>,
-    /// The files to copy, each with its name in the kit.
-    pub copies: Vec<(String, PathBuf)>,
+    /// The files to copy.
+    pub copies: Vec<CopiedFile>,
     /// What a recovery needs beyond the kit, for people.
     pub not_included: Vec<String>,
 }
 
+/// A file of the daemon's machine that goes into a kit.
+#[derive(Clone)]
+pub struct CopiedFile {
+    /// Its name in the kit.
+    pub name: String,
+    /// Where it is now.
+    pub path: PathBuf,
+    /// For a file with AWS credentials, the only profile that is copied.
+    profile: Option<Profile>,
+}
+
+/// The names of a profile. They differ if `AWS_PROFILE` has chosen it, since a new machine lacks that variable.
+#[derive(Clone)]
+struct Profile {
+    here: String,
+    in_kit: String,
+}
+
+impl Profile {
+    fn of(store: &S3Store, variable: Option<String>) -> Profile {
+        let default = || "default".to_owned();
+        Profile {
+            here: store.profile.clone().or(variable).unwrap_or_else(default),
+            in_kit: store.profile.clone().unwrap_or_else(default),
+        }
+    }
+}
+
+impl CopiedFile {
+    /// What the kit gets of the file's text. Other profiles have the keys of other people and accounts.
+    pub fn needed_part(&self, text: &str) -> String {
+        let Some(profile) = &self.profile else {
+            return text.to_owned();
+        };
+
+        let mut part = format!("[{}]\n", profile.in_kit);
+        let mut is_in_profile = false;
+        for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+            if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+                is_in_profile = name.trim() == profile.here;
+            } else if is_in_profile && line.starts_with("aws_") {
+                part.push_str(&format!("{line}\n"));
+            }
+        }
+        part
+    }
+}
+
 impl Kit {
     /// The kit of a daemon with these settings. Addresses, certificates and channels belong to the lost machine.
-    pub fn plan(sources: &Sources<'_>) -> Result<Kit, SettingsError> {
+    ///
+    /// If the store `has_encrypted` deployments, the kit encrypts new ones too. Otherwise a user who adds the source again under
+    /// another name would store it in plain text.
+    pub fn plan(sources: &Sources<'_>, has_encrypted: bool) -> Result<Kit, SettingsError> {
         let settings = Settings::resolve(sources)?;
         let mut kit = Kit {
             settings: format!("{SELF_CONTAINED}\nstore:\n"),
@@ -55,13 +109,20 @@ impl Kit {
         kit.settings.push_str(
             "  # byDefault applies only to deployments that you add later. Encrypted backups stay encrypted.\n",
         );
-        kit.set("byDefault", if settings.encrypt { "on" } else { "off" });
+        kit.set(
+            "byDefault",
+            if settings.encrypt || has_encrypted { "on" } else { "off" },
+        );
         match settings.master_keys {
             Some(MasterKeySource::File(file)) => {
                 kit.set("masterKeyFile", "master.keys");
-                kit.copies.push(("master.keys".to_owned(), file));
+                kit.copies.push(CopiedFile {
+                    name: "master.keys".to_owned(),
+                    path: file,
+                    profile: None,
+                });
             }
-            Some(MasterKeySource::Command { command, current }) => {
+            Some(MasterKeySource::Command { command, current, .. }) => {
                 kit.set("masterKeyCommand", &command);
                 kit.set("masterKey", current.as_str());
                 kit.not_included
@@ -108,7 +169,17 @@ impl Kit {
         let uri = with_files(uri, |option, path| {
             has_login |= !option.eq_ignore_ascii_case("caFile");
             let copy = format!("{name}.{option}");
-            self.copies.push((copy.clone(), path.into()));
+            let profile = match store {
+                StoreUri::S3(bucket) if option.eq_ignore_ascii_case("credentialsFile") => {
+                    Some(Profile::of(bucket, typed::variable("AWS_PROFILE")))
+                }
+                _ => None,
+            };
+            self.copies.push(CopiedFile {
+                name: copy.clone(),
+                path: path.into(),
+                profile,
+            });
             Some(copy)
         });
         if !has_login {

@@ -7,6 +7,7 @@ mod checkpoint_coordinator;
 mod copier;
 mod feature_level;
 pub mod lock_keeper;
+mod rotation_keeper;
 pub(crate) mod scheduler;
 mod store_prober;
 pub(crate) mod supervisor;

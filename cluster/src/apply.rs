@@ -25,6 +25,7 @@ mod repairs;
 mod replica_sets;
 mod restores;
 mod retention;
+mod rotations;
 mod schedules;
 mod sharding;
 pub(crate) mod snapshots;
@@ -281,6 +282,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::ResumeCheckpoint { name, id, attempt } => checkpoints::resume(state, name, id, *attempt),
         Command::SetStopBalancer { name, stop } => balancer::set(state, name, *stop),
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),
+        Command::FinishRotation { directory, revision } => rotations::finish(state, directory, *revision),
         Command::RecordDrill { name, event } => drills::record(state, name, event),
         Command::Follow(command) => followers::apply(state, command),
         Command::CancelRestore { id, ended_ms } => restores::cancel(state, *id, *ended_ms),

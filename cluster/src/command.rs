@@ -690,6 +690,8 @@ pub enum Command {
     Follow(FollowCommand),
     /// Records that a drill has begun its restore, or has ended.
     RecordDrill { name: DeploymentName, event: DrillEvent },
+    /// Records that the store has this revision of the data key of a directory.
+    FinishRotation { directory: DeploymentName, revision: u64 },
 }
 
 impl Stored for Command {

@@ -39,6 +39,7 @@ pub use control::{Control, RaftFigures};
 pub use identity::{Identity, IdentityError};
 pub use plan::{expiry_time, key_files, needs, placement, scrub, succession};
 pub use queries::catalog::Catalog;
+pub use queries::data_keys;
 pub use raft::error::ControlError;
 pub use raft::settings::Settings;
 pub use records::catalog::CatalogEntry;

@@ -4,6 +4,7 @@ pub mod catalog;
 mod changes;
 pub mod checkpoints;
 pub mod copies;
+pub mod data_keys;
 pub mod deployments;
 pub mod followers;
 pub mod holds;

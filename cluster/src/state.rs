@@ -4,7 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, KeyName, Optime, ReplicaSetId, SnapshotId};
+use std::collections::BTreeSet;
+
+use headwater_model::{
+    DeploymentName, Epoch, Feature, Incarnation, KeyName, MasterKeyId, Optime, ReplicaSetId, SnapshotId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
@@ -112,6 +116,10 @@ pub struct State {
     /// The keys that were replaced or revoked, by hash. Since level 5.
     #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
     pub revoked_keys: PersistentMap<String, RevokedKey>,
+    /// The former master keys that the store may still need, by the directory of a deployment whose rotation has not reached the
+    /// store yet. Since level 6.
+    #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
+    pub pending_rotations: PersistentMap<DeploymentName, BTreeSet<MasterKeyId>>,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

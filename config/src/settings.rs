@@ -125,6 +125,8 @@ pub enum MasterKeySource {
         command: String,
         /// The key that wraps new data keys.
         current: MasterKeyId,
+        /// The settings file, which may name another current key later.
+        settings_file: Option<PathBuf>,
     },
 }
 
@@ -223,7 +225,7 @@ impl Settings {
             oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, oplog_interval)?,
             extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
             copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,
-            master_keys: master_keys(&lookup)?,
+            master_keys: master_keys(&lookup, sources)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             snapshot_interval_seconds: lookup.get(
                 keys::SNAPSHOTS_INTERVAL,
@@ -463,7 +465,7 @@ pub fn on_or_off(text: &str) -> Result<bool, String> {
     }
 }
 
-fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsError> {
+fn master_keys(lookup: &Lookup<'_>, sources: &Sources<'_>) -> Result<Option<MasterKeySource>, SettingsError> {
     let text_if_any = |text: &str| Ok((!text.trim().is_empty()).then(|| text.trim().to_owned()));
     let current = lookup.get(keys::ENCRYPTION_MASTER_KEY, None, |text| {
         let name = (!text.is_empty()).then(|| MasterKeyId::new(text)).transpose();
@@ -481,6 +483,7 @@ fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsE
             (Some(command), None, Some(current)) => Ok(Some(MasterKeySource::Command {
                 command,
                 current: current.clone(),
+                settings_file: sources.file.map(|(name, _)| name.into()),
             })),
         },
     )

@@ -12,7 +12,6 @@ use headwater_host::Entropy;
 use headwater_host::real::OsEntropy;
 use headwater_model::{DeploymentName, MasterKeyId};
 use headwater_protocol::admin::{DeploymentView, Rewrapped, Status};
-use headwater_protocol::copies::CopyView;
 use headwater_protocol::trash::TrashView;
 use headwater_store::sealed::key_file;
 use serde::Serialize;
@@ -122,7 +121,7 @@ impl Key {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
                 let trash = trash::read(client).await?;
                 let status: Status = client.get("/api/v1/status").await?;
-                format.print(&views, |views| list(views, &trash, &status.copies))
+                format.print(&views, |views| list(views, &trash, &status))
             }
             Key::Rotate { name } => {
                 let rotated = rotate(client, name.as_ref()).await?;
@@ -176,7 +175,7 @@ async fn rotate(client: &Client, name: Option<&DeploymentName>) -> Outcome<Vec<R
     Ok(rotated)
 }
 
-fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> String {
+fn list(views: &[DeploymentView], trash: &TrashView, status: &Status) -> String {
     let listed = views.iter().map(|view| (view.name.to_string(), &view.encryption));
     let trashed = trash
         .entries
@@ -187,8 +186,11 @@ fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> Str
             .map(|keys| vec![name, keys.master_key.to_string(), keys.data_key.to_string()])
     });
 
+    let former_keys = status.store.iter().flat_map(|store| &store.former_master_keys);
+    let of_store = former_keys.map(|key| vec!["(in the store)".to_owned(), key.to_string(), String::new()]);
+
     // A copy gets a new wrapping only with its next transfer.
-    let of_copies = copies.iter().flat_map(|copy| {
+    let of_copies = status.copies.iter().flat_map(|copy| {
         copy.master_keys
             .iter()
             .map(|key| vec![format!("(in copy {})", copy.name), key.to_string(), String::new()])
@@ -196,7 +198,7 @@ fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> Str
 
     table(
         &["deployment", "master key", "data key"],
-        rows.chain(of_copies).collect(),
+        rows.chain(of_store).chain(of_copies).collect(),
         "No deployment is encrypted.",
     )
 }
@@ -225,6 +227,12 @@ fn rotated_text(rotated: &[Rotated]) -> String {
     if rotated.is_empty() {
         "No deployment is encrypted.".to_owned()
     } else {
-        rotated.iter().map(line).collect::<Vec<_>>().join("\n")
+        let mut lines = Vec::from_iter(rotated.iter().map(line));
+        if rotated.iter().any(|rotation| rotation.now.changed) {
+            lines.push(
+                "A recovery kit without this master key no longer opens these backups, so export a new kit.".to_owned(),
+            );
+        }
+        lines.join("\n")
     }
 }

@@ -11,6 +11,7 @@ use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
+use crate::leader::rotation_keeper::RotationKeeper;
 use crate::leader::store_prober::StoreProber;
 use crate::leader::time_keeper::TimeKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
@@ -48,6 +49,7 @@ impl Supervised for LeaderSupervisor {
             slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), node.peers.clone(), survey)),
             slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
             slot.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
+            slot.supervise_timer::<RotationKeeper>(Lane::Data(1), ctx.clone()),
         ];
 
         if LockKeeper::is_needed(ctx) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use headwater_cluster::{State, needs};
+use headwater_cluster::{State, data_keys, needs};
 use headwater_follow::daemon::target_probe::TargetProbe;
 use headwater_host::ability::PROBE_EVERY;
 use headwater_model::MasterKeyId;
@@ -28,12 +28,15 @@ use crate::tree::{ActorSlot, Role, Supervised};
 
 /// The pause between two probes while all is well. With the time for two that fail, work moves within a minute.
 const ROUTINE_EVERY: Duration = Duration::from_secs(15);
+/// The pause between two requests to a key service while all is well. That costs three cents a month at Amazon.
+const REMOTE_KEYS_EVERY: Duration = Duration::from_secs(5 * 60);
 
 /// How one need is probed.
 enum Probe {
     Stores(Vec<Arc<dyn Objects>>),
     Disk,
     MasterKey(MasterKeyId),
+    KeySource(MasterKeyId),
     Copy(Rc<CopyProbe>),
     /// The cluster has a copy that the settings of this daemon lack.
     UnknownCopy,
@@ -50,6 +53,7 @@ impl Probe {
             Probe::Disk if ctx.control.disk_hangs() => Finding::Failed("an fsync does not end".to_owned()),
             Probe::Disk => Finding::Proved,
             Probe::MasterKey(master) => reach::master_key(ctx, &ctx.control.state(), &master).await,
+            Probe::KeySource(master) => reach::key_source(ctx, &master).await,
             Probe::Copy(copy) => copy.run(ctx, effort).await,
             Probe::UnknownCopy => Finding::Failed("store.copies of this daemon does not have it".to_owned()),
             Probe::Target { probe, .. } => probe.run(&ctx.host).await,
@@ -59,7 +63,7 @@ impl Probe {
     /// Whether it runs while all is well. A single daemon has nobody to hand work to, and an idle one leaves targets alone.
     fn is_routine(&self, daemons: usize) -> bool {
         match self {
-            Probe::Disk | Probe::MasterKey(_) | Probe::UnknownCopy => true,
+            Probe::Disk | Probe::MasterKey(_) | Probe::KeySource(_) | Probe::UnknownCopy => true,
             Probe::Stores(_) | Probe::Copy(_) => daemons > 1,
             Probe::Target { is_own_work, .. } => daemons > 1 && *is_own_work,
         }
@@ -76,6 +80,8 @@ pub(crate) struct AbilityMonitor {
     /// What it has last logged as lacking.
     lacking: BTreeSet<Need>,
     next_routine: Instant,
+    /// When the source of each master key was last asked.
+    keys_asked: BTreeMap<Need, Instant>,
 }
 
 impl Supervised for AbilityMonitor {
@@ -95,6 +101,7 @@ impl Supervised for AbilityMonitor {
             awaited: BTreeSet::new(),
             lacking: BTreeSet::new(),
             next_routine: Instant::now(),
+            keys_asked: BTreeMap::new(),
         })
     }
 }
@@ -113,6 +120,11 @@ impl AbilityMonitor {
         {
             let master = wrapped.master.clone();
             probes.insert(Need::MasterKey(master.clone()), Probe::MasterKey(master));
+        }
+
+        for (_, wrapped) in data_keys::all(state) {
+            let master = wrapped.master.clone();
+            probes.insert(Need::KeySource(master.clone()), Probe::KeySource(master));
         }
 
         for name in state.copies.keys() {
@@ -160,14 +172,37 @@ impl AbilityMonitor {
             self.next_routine = began + ROUTINE_EVERY;
         }
 
+        self.keys_asked.retain(|need, _| probes.contains_key(need));
         for (need, probe) in probes {
-            let is_due = has_trouble || (is_routine_due && probe.is_routine(daemons));
+            let is_due = match probe {
+                Probe::KeySource(_) => self.takes_turn_for_key(&need, began),
+                _ => has_trouble || (is_routine_due && probe.is_routine(daemons)),
+            };
             if is_due && self.awaited.insert(need.clone()) {
                 let ctx = self.peers.member.ctx.clone();
                 let probing = async move { (need, began, probe.run(&ctx, effort).await) };
                 self.running.push(probing.boxed_local());
             }
         }
+    }
+
+    /// Whether the source of a master key is asked now. No work moves for it, so only its own trouble speeds its probes up.
+    fn takes_turn_for_key(&mut self, need: &Need, now: Instant) -> bool {
+        let tuning = &self.peers.member.ctx.tuning;
+        let usual = if tuning.keyring.is_remote() {
+            REMOTE_KEYS_EVERY
+        } else {
+            ROUTINE_EVERY
+        };
+        let pause = usual.min(tuning.probe_interval);
+        let is_troubled =
+            (self.peers.own_abilities.lock().get(need)).is_some_and(|watch| watch.ability().is_troubled());
+
+        let is_due = is_troubled || self.keys_asked.get(need).is_none_or(|asked| now - *asked >= pause);
+        if is_due {
+            self.keys_asked.insert(need.clone(), now);
+        }
+        is_due
     }
 
     fn record(&mut self, need: &Need, began: Instant, finding: Finding) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::{
-    DeploymentName, Feature, Incarnation, NamespaceFilter, ReplicaSetId, WrappedKey, limits, redact,
+    DeploymentName, Feature, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, WrappedKey, limits, redact,
 };
 
 use super::{replica_sets, restores, schedules};
@@ -205,23 +205,31 @@ pub(crate) fn set_snapshot_interval(state: &mut State, name: &DeploymentName, se
 /// Stores the same data key, wrapped again. Each revision must follow the one before, so that one of two concurrent
 /// changes is refused.
 pub(crate) fn rewrap(state: &mut State, name: &DeploymentName, wrapped: &WrappedKey) -> Answer {
-    replace_key(find(state, name)?, name, wrapped)
+    let deployment = find(state, name)?;
+    let directory = deployment.directory.clone().unwrap_or_else(|| name.clone());
+    let former = replace_key(deployment, name, wrapped)?;
+    super::rotations::begin(state, &directory, former);
+    Ok(Response::Done)
 }
 
-pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wrapped: &WrappedKey) -> Answer {
+/// Returns the former master key; `None` if nothing has changed.
+pub(super) fn replace_key(
+    deployment: &mut Deployment,
+    name: &DeploymentName,
+    wrapped: &WrappedKey,
+) -> Result<Option<MasterKeyId>, Response> {
     let Some(known) = &mut deployment.key else {
         let message = format!("{name} is not encrypted");
         return Err(Response::refused(RejectionKind::Conflict, message));
     };
 
     if known == wrapped {
-        return Ok(Response::Done);
+        return Ok(None);
     }
     if known.key != wrapped.key || known.revision.checked_add(1) != Some(wrapped.revision) {
         let message = format!("the data key of {name} was rotated concurrently; try again");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
 
-    *known = wrapped.clone();
-    Ok(Response::Done)
+    Ok(Some(std::mem::replace(known, wrapped.clone()).master))
 }

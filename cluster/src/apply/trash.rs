@@ -313,7 +313,10 @@ fn rewrap(state: &mut State, id: u64, key: &WrappedKey) -> Answer {
     if let Item::Deployment(pieces) = &mut entry.item
         && let Some(CatalogEntry::Deployment { deployment, .. }) = pieces.first_mut()
     {
-        return deployments::replace_key(deployment, &entry.name, key);
+        let former = deployments::replace_key(deployment, &entry.name, key)?;
+        let directory = entry.directory.clone();
+        super::rotations::begin(state, &directory, former);
+        return Ok(Response::Done);
     }
     Err(conflict(format!("trash entry {id} is not a deployment")))
 }

@@ -38,6 +38,7 @@ impl Command {
             Command::SetExpiryTime { .. } => Feature::ExpiryTime,
             Command::PlaceHold { hold, .. } if hold.extent.is_some() => Feature::LossExtents,
             Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
+            Command::FinishRotation { .. } => Feature::PendingRotations,
             Command::RecordDrill { .. } => Feature::Drills,
             Command::Follow(_) => Feature::Followers,
             _ => Feature::Format2,

@@ -48,7 +48,9 @@ pub fn of_leader(state: &State) -> Needs<Need> {
 
 /// The abilities that decide where work goes.
 fn deciding(abilities: &Abilities) -> impl Iterator<Item = &Ability> {
-    let deciding = abilities.iter().filter(|(need, _)| !matches!(need, Need::Channel(_)));
+    let deciding = abilities
+        .iter()
+        .filter(|(need, _)| !matches!(need, Need::Channel(_) | Need::KeySource(_)));
     deciding.map(|(_, ability)| ability)
 }
 

@@ -264,6 +264,10 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             from_ms: Some(3),
             to_ms: 5,
         },
+        Command::FinishRotation {
+            directory: deployment(),
+            revision: 2,
+        },
         crate::drills::begun(1),
         crate::drills::ended(5, Some("it is too old")),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
@@ -361,10 +365,11 @@ fn name(command: &Command) -> &'static str {
         Command::SetExpiryTime { .. } => NAMES[79],
         Command::Follow(_) => NAMES[80],
         Command::RecordDrill { .. } => NAMES[81],
+        Command::FinishRotation { .. } => NAMES[82],
     }
 }
 
-pub const NAMES: [&str; 82] = [
+pub const NAMES: [&str; 83] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -447,4 +452,5 @@ pub const NAMES: [&str; 82] = [
     "SetExpiryTime",
     "Follow",
     "RecordDrill",
+    "FinishRotation",
 ];

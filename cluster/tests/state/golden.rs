@@ -13,12 +13,13 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 26] = [
+const SINCE_0_2_0: [&str; 27] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
     "ExpectPurges",
     "DropWindowImages",
+    "FinishRotation",
     "Follow",
     "History",
     "KeepWindowImage",

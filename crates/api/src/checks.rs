@@ -12,6 +12,7 @@ use headwater_model::readable::bytes;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
+use headwater_node::reach::{self, Finding};
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -158,6 +159,7 @@ impl Verification {
         kind: state::CheckKind,
         snapshot: Option<headwater_model::SnapshotId>,
     ) -> Result<CheckView, RequestError> {
+        self.require_master_key(set.deployment()).await?;
         let command = Command::AskCheck {
             set: set.clone(),
             token: self.ctx.host.entropy.number(),
@@ -172,6 +174,21 @@ impl Verification {
             ));
         };
         self.check(set.deployment(), Some(set.set()), number).await
+    }
+
+    /// A check would pass with a data key that is left only in memory, although nothing could be restored after a restart.
+    async fn require_master_key(&self, name: &DeploymentName) -> Result<(), RequestError> {
+        let Some(wrapped) = headwater_node::encryption::key_of(&self.ctx, name) else {
+            return Ok(());
+        };
+        let Finding::Failed(cause) = reach::key_source(&self.ctx, &wrapped.master).await else {
+            return Ok(());
+        };
+
+        let message = format!(
+            "{cause}. Without it, {name} cannot be opened after a restart: keep this daemon running, and put the key back"
+        );
+        Err(RequestError::new(RequestErrorKind::Conflict, message))
     }
 
     fn chosen_set(&self, name: &DeploymentName, set: Option<&str>) -> Result<ReplicaSetId, RequestError> {

@@ -3,6 +3,7 @@
 use headwater_cluster::{Command, Deployment};
 use headwater_model::{DeploymentName, WrappedKey};
 use headwater_node::context::NodeContext;
+use headwater_node::encryption::finish_rotation;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
@@ -67,6 +68,7 @@ pub(crate) async fn rewrap(
     let key = rewrapped.as_ref().unwrap_or(wrapped);
     record::store_wrapped(ctx.objects.as_ref(), directory, key).await?;
     record::remove_earlier(ctx.objects.as_ref(), directory, key).await?;
+    finish_rotation(ctx, directory, key.revision).await?;
     Ok(Rewrapped {
         changed: rewrapped.is_some(),
         encryption: encryption_view(key),

@@ -320,7 +320,9 @@ impl StatusViews {
         let (uri, oplog_uri) = self.ctx.tuning.store_uris.clone();
         let own = history::problems(state).filter(|problem| problem.subject == history::FIRST_STORE);
         let problems = self.store.problems().into_iter().chain(own);
+        let former_keys = std::collections::BTreeSet::from_iter(state.pending_rotations.values().flatten());
         StoreView {
+            former_master_keys: former_keys.into_iter().cloned().collect(),
             uri,
             oplog_uri,
             problems: problems.map(|problem| problem.reason).collect(),

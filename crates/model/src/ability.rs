@@ -20,6 +20,8 @@ pub enum Need {
     Disk,
     /// A master key.
     MasterKey(MasterKeyId),
+    /// The file or command that gives a master key. No work needs that while the process has the key in memory, but a restart does.
+    KeySource(MasterKeyId),
     /// The second copy of this name.
     Copy(String),
     /// The servers that the restore or follower with this number writes to.
@@ -36,6 +38,7 @@ impl fmt::Display for Need {
             Need::Store => f.write_str("the store"),
             Need::Disk => f.write_str("its disk"),
             Need::MasterKey(id) => write!(f, "master key {id}"),
+            Need::KeySource(id) => write!(f, "the source of master key {id}"),
             Need::Copy(name) => write!(f, "copy {name}"),
             Need::Target(restore) => write!(f, "the target of restore {restore}"),
             Need::Channel(name) => write!(f, "channel {name}"),
@@ -50,6 +53,7 @@ impl From<String> for Need {
             Some(("the", "store")) => Some(Need::Store),
             Some(("its", "disk")) => Some(Need::Disk),
             Some(("master key", id)) => MasterKeyId::new(id).ok().map(Need::MasterKey),
+            Some(("the source of master key", id)) => MasterKeyId::new(id).ok().map(Need::KeySource),
             Some(("copy", name)) => Some(Need::Copy(name.to_owned())),
             Some(("the target of restore", number)) => number.parse().ok().map(Need::Target),
             Some(("channel", name)) => Some(Need::Channel(name.to_owned())),
@@ -258,6 +262,7 @@ mod tests {
             Need::MasterKey(MasterKeyId::new("k-1").unwrap()),
             Need::Copy("vault".to_owned()),
             Need::Target(7),
+            Need::KeySource(MasterKeyId::new("k1").unwrap()),
             Need::Channel("slack".to_owned()),
             Need::Other("the moon".to_owned()),
         ] {

@@ -135,6 +135,8 @@ kinds! {
         "a daemon lacks the store, its disk, a master key or a second copy, which another one has";
     Damage = "damage", Critical, Deployment, Checks,
         "stored data is damaged";
+    KeyMissing = "key_missing", Critical, Cluster, InText,
+        "a daemon cannot get a master key that backups need";
     HistoryDiffers = "history_differs", Critical, Cluster, Stores,
         "the control state, the store or a copy was set back or cloned";
     Stopped = "stopped", Warning, Deployment, Deployment,

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::State;
+use headwater_cluster::{Command, State};
 use headwater_model::{DeploymentName, ReplicaSetId, WrappedKey};
+use headwater_protocol::error::RequestError;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::repository::Repository;
 use headwater_store::sealed::{DataKey, SealedObjects, record};
 use tokio::time::timeout;
 
 use crate::context::NodeContext;
+use crate::submit::submit;
 
 /// How long the opening of a replica set waits for a master key. The request itself goes on after that.
 const KEY_PATIENCE: Duration = Duration::from_secs(3);
@@ -128,4 +130,13 @@ pub fn key_of(ctx: &NodeContext, deployment: &DeploymentName) -> Option<WrappedK
 
 fn sealed(ctx: &NodeContext, objects: Arc<dyn Objects>, key: Arc<DataKey>) -> Arc<dyn Objects> {
     Arc::new(SealedObjects::new(objects, key, ctx.host.entropy.clone()))
+}
+
+/// Records that the store has this revision of a data key, if a rotation waits for that.
+pub async fn finish_rotation(ctx: &NodeContext, directory: &DeploymentName, revision: u64) -> Result<(), RequestError> {
+    if ctx.control.state().pending_rotations.contains_key(directory) {
+        let directory = directory.clone();
+        submit(&ctx.control, Command::FinishRotation { directory, revision }).await?;
+    }
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::State;
+use headwater_cluster::{State, data_keys};
 use headwater_model::{MasterKeyId, readable};
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::backend::probe;
@@ -155,6 +155,23 @@ impl CopyProbe {
         }
         let objects = open(&uris, Access::Probe, &ctx.host).await?.objects;
         Ok(Some(self.connection.get_or_init(async || objects).await.clone()))
+    }
+}
+
+/// Asks for a master key again, and opens every data key that it wraps.
+pub async fn key_source(ctx: &NodeContext, master: &MasterKeyId) -> Finding {
+    /// A command that prints a key may take 20 s.
+    const PATIENCE: Duration = Duration::from_secs(25);
+
+    let state = ctx.control.state();
+    let own = data_keys::all(&state).filter(|(_, wrapped)| wrapped.master == *master);
+    let own = Vec::from_iter(own.map(|(directory, wrapped)| (directory.clone(), wrapped.clone())));
+    drop(state);
+
+    match timeout(PATIENCE, ctx.tuning.keyring.prove(master, &own)).await {
+        Ok(Ok(())) => Finding::Proved,
+        Ok(Err(error)) => Finding::Failed(error.to_string()),
+        Err(_) => Finding::Failed(format!("master key {master} does not arrive")),
     }
 }
 

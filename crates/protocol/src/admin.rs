@@ -506,6 +506,9 @@ pub struct StoreView {
     pub oplog_uri: Option<String>,
     /// Why it cannot be used, for people; empty if it works.
     pub problems: Vec<String>,
+    /// The former master keys that a recovery still needs, since a rotation has not reached the store yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_master_keys: Vec<headwater_model::MasterKeyId>,
     /// What it rejects although backups go on, such as deletions.
     pub warning: Option<String>,
 }

@@ -59,18 +59,21 @@ impl Export {
         }
 
         let flags = daemon::store_flags(self.store, self.master_key_file);
-        let (settings, kit) = daemon::resolve_from_sources(flags, self.config.as_deref(), |sources| {
-            Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
-        })?;
+        let config = self.config.as_deref();
+        let settings = daemon::settings(flags.clone(), config)?;
+        let (deployments, has_encrypted) = recoverable_deployments(&settings).await?;
+        let kit = daemon::resolve_from_sources(flags, config, |sources| Kit::plan(sources, has_encrypted))?;
 
         let mut files = vec![(recovery_kit::SETTINGS.to_owned(), kit.settings.clone())];
         files.extend(kit.second_settings.clone());
-        for (name, file) in kit.copies.clone() {
-            let content = read_pem(&file).map_err(|error| file_error("read", &file, &error))?;
-            files.push((name, String::from_utf8_lossy(&content).into_owned()));
+        for copied in &kit.copies {
+            let content = read_pem(&copied.path).map_err(|error| file_error("read", &copied.path, &error))?;
+            files.push((
+                copied.name.clone(),
+                copied.needed_part(&String::from_utf8_lossy(&content)),
+            ));
         }
 
-        let deployments = recoverable_deployments(&settings).await?;
         files.insert(0, ("README.txt".to_owned(), kit.instructions(&deployments)));
         if !self.dry_run {
             write(directory, &files)?;
@@ -86,8 +89,8 @@ impl Export {
     }
 }
 
-/// The deployments that a recovery with these settings finds. Fails if a key is missing.
-async fn recoverable_deployments(settings: &Settings) -> Outcome<Vec<String>> {
+/// The deployments that a recovery with these settings finds, and whether any is encrypted. Fails if a key is missing.
+async fn recoverable_deployments(settings: &Settings) -> Outcome<(Vec<String>, bool)> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
     let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
 
@@ -101,12 +104,8 @@ async fn recoverable_deployments(settings: &Settings) -> Outcome<Vec<String>> {
         .await
         .map_err(|error| error.help(help))?;
     let plan = recovery.plan().map_err(|_| empty())?;
-    Ok(plan
-        .report
-        .deployments
-        .iter()
-        .map(|found| found.name.to_string())
-        .collect())
+    let names = plan.report.deployments.iter().map(|found| found.name.to_string());
+    Ok((names.collect(), recovery.has_encrypted_deployments()))
 }
 
 fn write(directory: &Path, files: &[(String, String)]) -> Outcome {

@@ -1,5 +1,7 @@
 //! Encryption at rest: what a thief of the store can read, and what an operator can do with keys.
 
+mod master_keys;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

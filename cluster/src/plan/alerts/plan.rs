@@ -69,7 +69,7 @@ fn is_observable(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
     if matches!(alert.kind, AlertKind::SpaceLow | AlertKind::ActorFailing) {
         return node().is_none_or(|node| inputs.directories.contains_key(node));
     }
-    if alert.kind == AlertKind::NodeUnable {
+    if matches!(alert.kind, AlertKind::NodeUnable | AlertKind::KeyMissing) {
         // A daemon that has just started reports nothing yet.
         let has_reported = |node| inputs.abilities.get(node).is_some_and(|known| !known.is_empty());
         return node().is_none_or(has_reported);

@@ -128,6 +128,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::SnapshotLate
         | AlertKind::NodeDown
         | AlertKind::NodeUnable
+        | AlertKind::KeyMissing
         | AlertKind::VerificationLate
         | AlertKind::DrillFailed
         | AlertKind::DrillLate
@@ -154,13 +155,14 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
     }
 }
 
-/// Whether every backup is protected and every channel works, apart from acknowledged alerts. Only then is the heartbeat sent.
+/// Whether every backup is protected, every master key can be had and every channel works, apart from acknowledged alerts. Only then is the heartbeat sent.
 pub fn is_all_well(state: &State) -> bool {
     let mut unacknowledged = state
         .alerts
         .iter()
         .filter(|(_, alert)| alert.ended_ms.is_none() && alert.acknowledged.is_none());
-    unacknowledged.all(|(id, alert)| alert.kind != AlertKind::ChannelFailing && state_of(id, alert).is_none())
+    let is_grave = |kind: &AlertKind| matches!(kind, AlertKind::ChannelFailing | AlertKind::KeyMissing);
+    unacknowledged.all(|(id, alert)| !is_grave(&alert.kind) && state_of(id, alert).is_none())
 }
 
 /// The problems of a backup whose alerts are open. After a restart of the daemon these hold until an agent reports again.

@@ -27,6 +27,10 @@ pub trait MasterKeys: Send + Sync + 'static {
     async fn current(&self) -> Result<MasterKeyId, KeyError>;
     /// The master key of this name.
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError>;
+    /// Whether each request goes to a service, which may bill or log it.
+    fn is_remote(&self) -> bool {
+        false
+    }
 }
 
 /// Master keys that are held in memory, the current one first: for tests, and for a daemon that has none.
@@ -156,6 +160,27 @@ impl Keyring {
     async fn unwrap(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<DataKey, StoreError> {
         let master = self.master(deployment, &wrapped.master).await?;
         wrapping::unwrap(&master, deployment, wrapped).map_err(|error| locked(deployment, error))
+    }
+
+    /// Whether the master keys come from a service.
+    pub fn is_remote(&self) -> bool {
+        self.0.masters.is_remote()
+    }
+
+    /// Asks for a master key, whatever this process has in memory, and opens these data keys with it. The error names no deployment.
+    pub async fn prove(&self, id: &MasterKeyId, wrapped: &[(DeploymentName, WrappedKey)]) -> Result<(), KeyError> {
+        let unusable = |cause: &dyn fmt::Display| KeyError(format!("master key {id} cannot be had: {cause}"));
+        let master = self.0.masters.key(id).await.map_err(|error| unusable(&error))?;
+
+        for (deployment, wrapped) in wrapped {
+            let key = wrapping::unwrap(&master, deployment, wrapped).map_err(|error| unusable(&error))?;
+            // If the master key is lost later, a rotation can still wrap this data key with another one.
+            let mut opened = self.0.opened.lock();
+            opened
+                .entry((deployment.clone(), wrapped.key))
+                .or_insert_with(|| Arc::new(key));
+        }
+        Ok(())
     }
 
     /// The same data key, wrapped by the current master key; `None` if it is wrapped by that one already.

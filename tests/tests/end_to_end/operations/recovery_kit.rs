@@ -16,7 +16,7 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     let login = private_file(
         &machine,
         "login",
-        "[ops]\naws_access_key_id = id\naws_secret_access_key = secret\n",
+        "[ops]\naws_access_key_id = id\naws_secret_access_key = secret\n[private]\naws_secret_access_key = theirs\n",
     )?;
     let store = bucket.uri("drill").replace("id:secret@", "") + "&profile=ops&credentialsFile=" + &login;
     let settings = format!(
@@ -50,6 +50,10 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     ensure!(!kit.exists());
     ensure!(lost.json(&export).await?["deployments"][0] == "default");
     ensure!(is_private(&kit)? && is_private(&kit.join("master.keys"))?);
+    let login = std::fs::read_to_string(kit.join("uri.credentialsFile"))?;
+    ensure!(!login.contains("theirs"), "{login}");
+    let settings = std::fs::read_to_string(kit.join("recovery.yaml"))?;
+    ensure!(settings.contains("byDefault: \"on\""), "{settings}");
     ensure!(lost.run(export).await?.code == 5, "a kit is never overwritten");
     std::fs::copy(lost.log("daemon"), env.path().join("lost.log"))?;
     drop(lost);
