@@ -76,7 +76,7 @@ pub fn access(
     match key_file.map(Path::to_owned).or(quickstart_key) {
         Some(path) => Ok(Access {
             services,
-            key: keys::read(&path)?,
+            key: read_own_key(&path)?,
             ca_pem: ca_certificates::read(ca_file)?,
         }),
         None => {
@@ -84,6 +84,13 @@ pub fn access(
             Err(error.help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
         }
     }
+}
+
+/// Reads the API key of a command. The key of a service is often there, but not for this user.
+fn read_own_key(path: &Path) -> Outcome<String> {
+    let help = "pass --key-file or set HEADWATER_KEY_FILE; if Headwater runs as a service, its key is \
+                /var/lib/headwater/admin.key, which needs sudo";
+    keys::read(path).map_err(|error| if error.help.is_some() { error } else { error.help(help) })
 }
 
 /// Checks the addresses of a service. Empty entries of a list are ignored; a list without any address is rejected.

@@ -26,7 +26,7 @@ pub enum Explain {
     Connection,
     /// Print a settings file for `daemon --config` with every setting, its meaning and its default
     Settings,
-    /// Print the steps after a bad write, a lost database or a lost backup machine
+    /// Print the steps after a bad write, a lost database, a lost backup machine, or the loss of both
     Runbook {
         /// What has happened [default: all cases]
         case: Option<Emergency>,
@@ -42,7 +42,7 @@ impl Explain {
             Explain::Settings => settings(format),
             Explain::Runbook { case } => {
                 let steps = runbook::steps(case);
-                format.print(&json!({ "text": steps }), |_| steps.trim_end().to_owned())
+                format.print(&json!({ "text": steps }), |_| runbook::plain(&steps))
             }
         }
     }

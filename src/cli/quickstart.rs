@@ -166,6 +166,7 @@ impl Quickstart {
 
         let deployment = source.add_or_resume(client, &progress).await?;
         start.complete();
+        let is_continued = deployment.replica_sets.iter().any(|set| set.restorable.is_some());
         progress.say(&format!(
             "  source   {} as deployment {}",
             deployment.uri, deployment.name
@@ -184,11 +185,18 @@ impl Quickstart {
         };
         progress.end();
 
-        let took = began.elapsed().as_secs();
-        errln!(
-            "  first restorable point {}, after {took} s",
-            restore_point::position(range.to)
-        );
+        let first = restore_point::position(range.from);
+        if is_continued {
+            errln!(
+                "  first restorable point {first}, newest {}",
+                restore_point::position(range.to)
+            );
+        } else {
+            errln!(
+                "  first restorable point {first}, after {} s",
+                began.elapsed().as_secs()
+            );
+        }
         errln!(
             "\nsave the recovery kit, which opens the backup, and keep it away from this machine:\n  {}",
             self.setup.kit_command(&settings.store, &typed::variable)
@@ -213,9 +221,10 @@ impl Quickstart {
                 .filter(|set| *set.name.deployment() == self.name)
             {
                 display.new_lines(set).iter().for_each(|line| progress.say(line));
-                let (done, total) = set.scan.map_or((0, 0), |scan| (scan.bytes, scan.bytes_estimated));
-                progress.show(set.phase.text(), done, total);
-                if first.is_none() && set.phase == Phase::Complete {
+                if set.phase != Phase::Complete {
+                    let (done, total) = set.scan.map_or((0, 0), |scan| (scan.bytes, scan.bytes_estimated));
+                    progress.show(set.phase.text(), done, total);
+                } else if first.is_none() {
                     first = set.restorable.map(|range| (set, range));
                 }
             }

@@ -69,10 +69,17 @@ impl Source {
             (uri, None) => uri.clone().unwrap_or_default(),
         };
 
+        // The variables' login belongs to the variable's source, so it yields to the login of another connection string.
+        let is_user_from_environment = self.user.is_some() && typed::variable("HEADWATER_SOURCE_USER") == self.user;
+        let has_own_login = (self.uri_file.is_some() || !is_from_environment) && headwater_mongo::has_login(&uri);
+        let uses_variables = !(has_own_login && is_user_from_environment);
+
         let user = self.user_file.as_deref().map(secret_in_file).transpose()?;
+        // A Compose file cannot leave a variable out, only empty.
+        let user = user.or(self.user.clone().filter(|user| uses_variables && !user.is_empty()));
         let password = self.password_file.as_deref().map(secret_in_file).transpose()?;
-        let password = password.or_else(|| secret_in_variable("HEADWATER_SOURCE_PASSWORD"));
-        let uri = headwater_mongo::with_login(&uri, user.as_deref().or(self.user.as_deref()), password.as_deref())
+        let password = password.or(secret_in_variable("HEADWATER_SOURCE_PASSWORD").filter(|_| uses_variables));
+        let uri = headwater_mongo::with_login(&uri, user.as_deref(), password.as_deref())
             .map_err(|error| CommandError::new(Exit::Usage, format!("cannot add the login: {error}")))?;
         NAMES.with_password(uri)
     }

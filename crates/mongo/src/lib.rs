@@ -40,7 +40,7 @@ use mongodb::options::{ClientOptions, Tls};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use member::{direct_uri, is_direct, member_uri};
-pub use password::{user_without_password, with_login, with_password};
+pub use password::{has_login, user_without_password, with_login, with_password};
 pub use pieces::MALFORMED;
 pub use reading::Reading;
 

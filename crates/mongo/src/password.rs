@@ -4,6 +4,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::pieces;
 
+/// Whether a connection string names a user.
+pub fn has_login(uri: &str) -> bool {
+    pieces::split(uri).is_ok_and(|pieces| pieces.login.is_some())
+}
+
 /// The user whose password is missing; `None` if none is missing, or if the string cannot be parsed.
 pub fn user_without_password(uri: &str) -> Option<String> {
     let pieces = pieces::split(uri).ok()?;

@@ -10,6 +10,7 @@ use headwater_tests::verification::until_complete;
 use headwater_tests::{Process, ReplicaSetSpec, S3, TestEnvironment, s3, until};
 use serde_json::Value;
 
+use super::manual::service::interpolated;
 use super::standalone::{continues, initiate, origin, with_root_password};
 use super::{SECRET, bucket_credentials, private_file, workspace};
 
@@ -99,9 +100,8 @@ async fn the_compose_file_for_one_server_converts_a_standalone_and_backs_it_up()
         server.port(),
         server.log()
     );
-    let text = read("compose.yaml")?
+    let text = interpolated(&read("compose.yaml")?, SECRET)?
         .replace("docker-entrypoint.sh mongod", &mongod)
-        .replace("${MONGO_PASSWORD:?}", SECRET)
         .replace("mongo:27017", &server.address())
         .replace("/data/db", &server.data().to_string_lossy())
         .replace("/etc/headwater", &settings.to_string_lossy())

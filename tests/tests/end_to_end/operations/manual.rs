@@ -1,10 +1,12 @@
 //! Runs the commands of the README and the tutorial. The tests add only what the pages leave to the reader: addresses,
 //! oplog positions, confirmations and waiting.
 
+mod lost_server;
 mod one_server;
 mod page;
 mod production;
 mod runbook;
+pub mod service;
 mod terminal;
 
 use anyhow::{Context, Result, ensure};
@@ -19,7 +21,7 @@ use self::terminal::Terminal;
 use crate::operations::workspace;
 
 /// Follows a page.
-struct Reader {
+pub struct Reader {
     terminal: Terminal,
     /// The last output of `headwater changes`, from which ids and oplog positions are copied.
     changes: String,
@@ -65,7 +67,10 @@ impl Reader {
                 command = command.replace(position, printed);
             }
         }
-        if matches!(value_of("headwater", example), Some("undo" | "restore")) {
+        let asks = [" undo ", " restore "]
+            .iter()
+            .any(|verb| example.contains(&format!("headwater{verb}")));
+        if asks && !example.contains("--yes") {
             command += " --yes";
         }
         Ok(command)

@@ -42,14 +42,19 @@ pub async fn add_order(server: &Mongod) -> Result<()> {
     Ok(())
 }
 
-/// Sends the command that mongosh sends for the `rs.initiate(…)` in a text. Its argument is valid YAML.
-pub async fn initiate(server: &Mongod, text: &str) -> Result<()> {
+/// The command that mongosh sends for the `rs.initiate(…)` in a text. Its argument is valid YAML.
+pub fn initiation(text: &str) -> Result<Document> {
     let config: Value = serde_saphyr::from_str(between(text, "rs.initiate(", ")")?)?;
     let config: Document = serde_json::from_value(config)?;
+    Ok(doc! { "replSetInitiate": config })
+}
+
+/// Sends the [`initiation`] of a text as root.
+pub async fn initiate(server: &Mongod, text: &str) -> Result<()> {
     as_root(server)
         .await?
         .database("admin")
-        .run_command(doc! { "replSetInitiate": config })
+        .run_command(initiation(text)?)
         .await?;
     Ok(())
 }

@@ -8,22 +8,12 @@ use anyhow::{Context, Result, ensure};
 use headwater_tests::verification::compare;
 use headwater_tests::{Headwater, Hook, Mongod, MongodSpec, S3, TestEnvironment};
 
-use super::page::{steps, value_of};
+use super::page::{block, section, steps, value_of};
 use super::terminal::Terminal;
 use super::{free_address, page_with};
 use crate::operations::standalone::{as_root, continues, initiate, origin, with_root_password};
 use crate::operations::systemd::receive;
 use crate::operations::{SECRET, bucket_credentials, private_file, workspace};
-
-fn section<'a>(page: &'a str, title: &str) -> Result<&'a str> {
-    let found = page.split("\n## ").find(|section| section.starts_with(title));
-    found.with_context(|| format!("the page has no section {title}"))
-}
-
-fn block<'a>(section: &'a str, language: &str) -> Result<&'a str> {
-    let found = section.split("```").find_map(|block| block.strip_prefix(language));
-    found.with_context(|| format!("the section has no {language}"))
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_commands_lead_from_a_standalone_to_a_verified_restore() -> Result<()> {

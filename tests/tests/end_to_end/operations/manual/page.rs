@@ -11,6 +11,17 @@ pub struct Step {
     pub shown: Vec<String>,
 }
 
+pub fn section<'a>(page: &'a str, title: &str) -> Result<&'a str> {
+    let found = page.split("\n## ").find(|section| section.starts_with(title));
+    found.with_context(|| format!("the page has no section {title}"))
+}
+
+/// The first block of code in this language.
+pub fn block<'a>(section: &'a str, language: &str) -> Result<&'a str> {
+    let found = section.split("```").find_map(|block| block.strip_prefix(language));
+    found.with_context(|| format!("the section has no {language}"))
+}
+
 pub fn steps(page: &str) -> Result<Vec<Step>> {
     let page = page.replace("\\\n", "");
     let blocks = page.split("```").filter_map(|block| block.strip_prefix("console\n"));

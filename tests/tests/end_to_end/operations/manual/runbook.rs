@@ -1,10 +1,10 @@
-//! The three emergencies of the runbook happen one after the other, and its commands repair them.
+//! Three emergencies happen to a `quickstart` in a terminal, and the runbook's commands repair them.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bson::doc;
 use headwater_tests::{ReplicaSetSpec, TestEnvironment};
 
-use super::page::steps;
+use super::page::{section, steps};
 use super::{Members, Reader, free_address, page_with};
 
 const STORE: &str = "file:$HOME/store";
@@ -17,9 +17,8 @@ async fn follow_section(reader: &mut Reader, heading: &str, address: &str) -> Re
             ("cluster recover", "cluster recover --yes".to_owned()),
         ],
     )?;
-    let section = page.split("\n## ").find(|section| section.starts_with(heading));
 
-    for step in steps(section.context("no such section")?)? {
+    for step in steps(section(&page, heading)?)? {
         reader.follow(&step).await?;
     }
     Ok(())
