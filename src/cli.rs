@@ -377,7 +377,10 @@ fn restore_and_report(global: Global, restore: restore::Restore) -> Outcome {
 fn with_daemon<C>(global: Global, command: C, run: impl AsyncFnOnce(C, &Client, Format) -> Outcome) -> Outcome {
     let client = global.client()?;
     // Ctrl-C ends the process as usual, also at a prompt. Commands that must clean up first handle it themselves.
-    on_runtime(run(command, &client, global.output))
+    on_runtime(async {
+        let outcome = run(command, &client, global.output).await;
+        deployment_name::list_if_unknown(&client, outcome).await
+    })
 }
 
 /// Runs a command that asks a daemon, or reads a store by itself.

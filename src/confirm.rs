@@ -59,7 +59,7 @@ fn decide(
     }
 
     let mut answer = String::new();
-    let asked = write!(output, "{about}\nType {name} to continue: ").and_then(|()| output.flush());
+    let asked = write!(output, "{about}\nType \"{name}\" to continue: ").and_then(|()| output.flush());
     asked
         .and_then(|()| input.read_line(&mut answer))
         .map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;

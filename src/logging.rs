@@ -27,12 +27,11 @@ pub fn start(format: LogFormat, quiet: bool) {
     // At this level the libraries would log every step of theirs. Openraft would log every unreachable node as an error,
     // which status and alerts report already, and every change of the members that it rejects, which the caller handles.
     // It would warn of every answer that comes too late, as many do while a disk is slow.
-    let default = if quiet {
-        "warn"
-    } else {
-        "info,openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::engine=off,\
+    let level = if quiet { "warn" } else { "info" };
+    let default = &format!(
+        "{level},openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::engine=off,\
          openraft::raft::impl_raft_blocking_write=off,openraft::raft::responder=off,actix_server=warn"
-    };
+    );
     let requested = std::env::var("HEADWATER_LOG").unwrap_or_default();
     let filter = match written::value(&requested) {
         "" => EnvFilter::new(default),

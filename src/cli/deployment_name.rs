@@ -6,6 +6,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
+use headwater_model::readable::some_of;
 use headwater_protocol::admin::DeploymentView;
 
 /// What the user has named: a deployment as `NAME`, or one of its replica sets as `NAME/MEMBER`.
@@ -43,6 +44,21 @@ pub async fn or_only(client: &Client, given: Option<DeploymentName>) -> Outcome<
             only(views.into_iter().map(|view| view.name).collect())
         }
     }
+}
+
+/// Adds the names of the deployments to the error about an unknown one. The daemon lists only those that the key covers.
+pub async fn list_if_unknown(client: &Client, outcome: Outcome) -> Outcome {
+    let error = match outcome {
+        Err(error) if error.help.is_none() && error.message.starts_with("there is no deployment ") => error,
+        other => return other,
+    };
+
+    let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await.unwrap_or_default();
+    if views.is_empty() {
+        return Err(error);
+    }
+    let names = some_of(views.iter().map(|view| &view.name), views.len());
+    Err(error.help(format!("these exist: {names}")))
 }
 
 fn only(names: Vec<DeploymentName>) -> Outcome<DeploymentName> {

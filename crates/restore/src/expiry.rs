@@ -63,7 +63,7 @@ fn describe_expiry(seconds: &Bson, field: &str) -> String {
 
     let number = seconds / size;
     let plural = if number == 1 { "" } else { "s" };
-    format!("documents are deleted {number} {unit}{plural} after {field}")
+    format!("documents are deleted {number} {unit}{plural} after the time in their field {field}")
 }
 
 #[cfg(test)]
@@ -87,11 +87,11 @@ mod tests {
         for (chosen, expected) in [
             (
                 chosen(Kind::Collection, doc! {}, vec![index]),
-                "documents are deleted 1 hour after at",
+                "documents are deleted 1 hour after the time in their field at",
             ),
             (
                 chosen(Kind::TimeSeries, series, vec![]),
-                "documents are deleted 2 days after t",
+                "documents are deleted 2 days after the time in their field t",
             ),
             (
                 chosen(
@@ -99,7 +99,7 @@ mod tests {
                     doc! { "clusteredIndex": {}, "expireAfterSeconds": 7200 },
                     vec![],
                 ),
-                "documents are deleted 2 hours after _id",
+                "documents are deleted 2 hours after the time in their field _id",
             ),
         ] {
             assert_eq!(expiring(&chosen), [format!("shop.c: {expected}")]);

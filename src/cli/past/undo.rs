@@ -235,7 +235,7 @@ impl Report {
                     ..
                 },
             ) => Err(error.help(format!(
-                "run {run} has written at least {written} of {write} documents; {}",
+                "run {run} was interrupted, with {written} of its {write} documents confirmed, and perhaps more written; {}",
                 retry_advice(&report.facts)
             ))),
             (Err(error), _) => Err(error),

@@ -42,7 +42,11 @@ async fn a_terminal_gets_narrow_tables_local_times_and_questions() -> Result<()>
         "deployment update default --ns-exclude shop.logs",
         "deployment stop default",
     ] {
-        says(&on_terminal(&case, command).await?, 130, &["Type default to continue"])?;
+        says(
+            &on_terminal(&case, command).await?,
+            130,
+            &["Type \"default\" to continue"],
+        )?;
         says(&case.headwater.run(command.split(' ')).await?, 0, &[])?;
     }
     for unasked in [

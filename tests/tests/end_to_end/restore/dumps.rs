@@ -126,7 +126,7 @@ async fn a_warning_about_expiry_names_its_cure() -> Result<()> {
     says(
         &case.restore(&["--to-archive", "-", "--dry-run"]).await?,
         0,
-        &["1 minute after at", "--no-expiry"],
+        &["1 minute after the time in their field at", "--no-expiry"],
     )
 }
 

@@ -116,7 +116,7 @@ async fn names_counts_and_accounts_are_those_of_the_instant() -> Result<()> {
     let all = plan(&headwater, before, &["--ns-include", "shop.*", "--all-users"]).await?;
     ensure!(list(&all, "accounts").len() == 3, "{all:#}");
     ensure!(
-        list(&all, "expiring") == ["shop.young: documents are deleted 1 hour after at"],
+        list(&all, "expiring") == ["shop.young: documents are deleted 1 hour after the time in their field at"],
         "{all:#}"
     );
 

@@ -143,7 +143,7 @@ async fn round(site: &Site<'_>, number: u64, tally: &mut BTreeMap<String, usize>
     let ((first, report), ()) = futures::try_join!(operator, application)?;
     let interrupted = first
         .stderr
-        .split_once(" has written at least")
+        .split_once(" was interrupted, with")
         .and_then(|(before, _)| before.rsplit(' ').next());
     let run = interrupted.or_else(|| first.stdout.split_once("--written-by ")?.1.split(' ').next());
     let runs: Vec<_> = [run.with_context(|| format!("{first:?}"))?]
