@@ -75,6 +75,13 @@ impl Machine for ThisMachine {
         self.host.blocking(find).await
     }
 
+    async fn unseen_key_change(&self) -> Option<String> {
+        let settings = self.settings.clone();
+        self.host
+            .blocking(move || crate::master_keys::unseen_change(&settings))
+            .await
+    }
+
     fn report(&self) -> NodeReport {
         NodeReport {
             system: system(),
@@ -103,12 +110,7 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
     }];
 
     found.push(storage::diagnose_directory(HERE, &settings.dir, &host));
-    for uri in [&settings.store]
-        .into_iter()
-        .chain(&settings.oplog_store)
-        .chain(&settings.sync_store)
-        .chain(settings.copies.iter().map(|copy| &copy.uri))
-    {
+    for uri in settings.all_stores() {
         found.push(storage::diagnose_closed_store(HERE, uri, &host).await);
     }
 

@@ -9,63 +9,72 @@ use std::sync::Once;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use headwater_config::MasterKeySource;
-use headwater_config::keys::ENCRYPTION_MASTER_KEY;
+use headwater_config::keys::{
+    ENCRYPTION_MASTER_KEY, ENCRYPTION_MASTER_KEY_COMMAND, ENCRYPTION_MASTER_KEY_FILE, Key, variable,
+};
 use headwater_config::settings::text_of;
+use headwater_config::{MasterKeySource, Settings};
 use headwater_host::Host;
 use headwater_host::real::read_text;
 use headwater_model::{MasterKeyId, written};
 use headwater_store::sealed::{KeyError, Keyring, MasterKey, MasterKeys, Secret, key_file};
 
-use crate::cli::daemon;
+use crate::cli::{daemon, typed};
 
 /// How long the command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keyring of a daemon with these settings.
-pub fn keyring(source: Option<&MasterKeySource>, host: &Host) -> Keyring {
-    match source {
+pub fn keyring(settings: &Settings, host: &Host) -> Keyring {
+    match settings.master_keys.clone() {
         None => Keyring::default(),
         Some(MasterKeySource::File(path)) => Keyring::new(KeyFile {
-            path: path.clone(),
+            path,
             host: host.clone(),
         }),
-        Some(MasterKeySource::Command {
+        Some(MasterKeySource::Command { command, current }) => Keyring::new(KeyCommand {
             command,
             current,
-            settings_file,
-        }) => Keyring::new(KeyCommand {
-            command: command.clone(),
-            current: current.clone(),
-            settings_file: settings_file.clone(),
+            settings_file: settings.file.clone(),
         }),
     }
 }
 
-/// The name of the current master key, after the key itself was fetched.
-pub async fn current(source: &MasterKeySource, host: &Host) -> Result<MasterKeyId, KeyError> {
-    match source.clone() {
-        MasterKeySource::File(path) => {
-            KeyFile {
-                path,
-                host: host.clone(),
-            }
-            .current()
-            .await
-        }
-        MasterKeySource::Command {
-            command,
-            current,
-            settings_file,
-        } => {
-            let keys = KeyCommand {
-                command,
-                current,
-                settings_file,
-            };
-            Ok(keys.key(&keys.current().await?).await?.id)
-        }
+/// The master keys that these settings are known to have. A command may have more.
+pub fn held(settings: &Settings) -> Vec<MasterKeyId> {
+    match &settings.master_keys {
+        None => Vec::new(),
+        Some(MasterKeySource::File(path)) => read(path).into_iter().flatten().map(|key| key.id).collect(),
+        Some(MasterKeySource::Command { current, .. }) => vec![current.clone()],
     }
+}
+
+/// Why a daemon that was started with these settings may not know of a newer master key.
+pub fn unseen_change(settings: &Settings) -> Option<String> {
+    let in_use = match settings.master_keys.as_ref()? {
+        MasterKeySource::File(path) => path.to_string_lossy().into_owned(),
+        MasterKeySource::Command { command, .. } => {
+            let name = variable(ENCRYPTION_MASTER_KEY.path);
+            if typed::variable(&name).is_some() {
+                return Some(format!("the daemon has read the variable {name} only at its start"));
+            }
+            command.clone()
+        }
+    };
+
+    let file = settings.file.as_deref()?;
+    let is_other_source = |key: Key| {
+        let text = daemon::resolve_from_sources([], Some(file), |sources| text_of(sources, key));
+        text.is_ok_and(|text| !text.trim().is_empty() && text.trim() != in_use)
+    };
+    let changed = [ENCRYPTION_MASTER_KEY_FILE, ENCRYPTION_MASTER_KEY_COMMAND]
+        .into_iter()
+        .find(|key| is_other_source(*key))?;
+    Some(format!(
+        "the daemon was started with another {} than {} has",
+        changed.path,
+        file.display()
+    ))
 }
 
 /// Keys in a file, which is read for every request.

@@ -121,7 +121,7 @@ pub async fn start_node(
         probed_stores,
         machine: Some(Arc::new(machine)),
         channels,
-        keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),
+        keyring: master_keys::keyring(settings, &host),
         ..tuning
     };
     let daemon = headwater_api::start(env, settings, options, complete_tuning).await?;

@@ -1,5 +1,6 @@
 //! Recovery of a cluster: a node in an empty directory begins a new cluster with the stores of the lost one.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_cluster::{Control, Identity};
 use headwater_config::Settings;
 use headwater_host::Host;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, MasterKeyId};
 use headwater_recovery::{
     EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, await_newer_catalog, begin, check_store,
     control_to_read, detect_running_cluster, plan_recovery, scan_store,
@@ -46,7 +47,7 @@ impl Recovery {
             .await
             .map_err(store_error)?;
 
-        let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
+        let keyring = master_keys::keyring(settings, &host);
         let contents = scan_store(&host, &opened.objects, &keyring, only)
             .await
             .map_err(store_error)?;
@@ -87,9 +88,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// Whether the store has a data key.
-    pub fn has_encrypted_deployments(&self) -> bool {
-        !self.contents.keys.is_empty()
+    /// The master keys with which the store's data keys were opened.
+    pub fn master_keys(&self) -> BTreeSet<MasterKeyId> {
+        self.contents.keys.values().map(|key| key.master.clone()).collect()
     }
 
     /// What a recovery would do.

@@ -122,7 +122,7 @@ impl Kit {
                     profile: None,
                 });
             }
-            Some(MasterKeySource::Command { command, current, .. }) => {
+            Some(MasterKeySource::Command { command, current }) => {
                 kit.set("masterKeyCommand", &command);
                 kit.set("masterKey", current.as_str());
                 kit.not_included
@@ -212,6 +212,9 @@ impl Kit {
              headwater agent --key-file node/agent.key\n\n\
              The store keeps no passwords, so enter the connection string of each source again, in a third terminal:\n\n  \
              headwater deployment add {name} --key-file node/admin.key --uri URI\n\n\
+             If the lost machine ran MongoDB and a quickstart as a service, this prints all steps for systemd and\n\
+             for Compose instead:\n\n  \
+             headwater explain runbook lost-server\n\n\
              {second}Not in this kit:\n- {missing}\n",
             name = match deployments {
                 [only] => only.as_str(),

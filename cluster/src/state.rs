@@ -2,9 +2,7 @@
 //!
 //! Every node holds the same one after the same commands. Maps are ordered, so that equal states have equal bytes.
 
-use std::collections::BTreeMap;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{
     DeploymentName, Epoch, Feature, Incarnation, KeyName, MasterKeyId, Optime, ReplicaSetId, SnapshotId,

@@ -29,6 +29,8 @@ pub const DEFAULT_HEARTBEAT_MS: u64 = 120;
 /// Settings that passed every check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
+    /// The settings file. A running daemon reads it again for the name of the current master key.
+    pub file: Option<PathBuf>,
     /// The node's own directory.
     pub dir: PathBuf,
     /// Where the service listens.
@@ -125,8 +127,6 @@ pub enum MasterKeySource {
         command: String,
         /// The key that wraps new data keys.
         current: MasterKeyId,
-        /// The settings file, which may name another current key later.
-        settings_file: Option<PathBuf>,
     },
 }
 
@@ -204,6 +204,7 @@ impl Settings {
         let dir = lookup.get(keys::NODE_DIR, DEFAULT_DIR.into(), directory)?;
 
         Ok(Settings {
+            file: sources.file.map(|(name, _)| name.into()),
             listen: lookup.get(keys::NET_LISTEN, SocketAddr::from(([127, 0, 0, 1], 7480)), address)?,
             advertise: lookup.get(keys::NET_ADVERTISE, None, |text| Ok(peers(text)?.into_iter().next()))?,
             tls: tls(&lookup)?,
@@ -225,7 +226,7 @@ impl Settings {
             oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, oplog_interval)?,
             extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
             copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,
-            master_keys: master_keys(&lookup, sources)?,
+            master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             snapshot_interval_seconds: lookup.get(
                 keys::SNAPSHOTS_INTERVAL,
@@ -266,6 +267,15 @@ impl Settings {
             agent_read_rate: read_rate(&lookup)?,
             dir,
         })
+    }
+
+    /// Every store and second copy.
+    pub fn all_stores(&self) -> impl Iterator<Item = &StoreUri> {
+        let first = [&self.store]
+            .into_iter()
+            .chain(&self.oplog_store)
+            .chain(&self.sync_store);
+        first.chain(self.copies.iter().map(|copy| &copy.uri))
     }
 }
 
@@ -465,7 +475,7 @@ pub fn on_or_off(text: &str) -> Result<bool, String> {
     }
 }
 
-fn master_keys(lookup: &Lookup<'_>, sources: &Sources<'_>) -> Result<Option<MasterKeySource>, SettingsError> {
+fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsError> {
     let text_if_any = |text: &str| Ok((!text.trim().is_empty()).then(|| text.trim().to_owned()));
     let current = lookup.get(keys::ENCRYPTION_MASTER_KEY, None, |text| {
         let name = (!text.is_empty()).then(|| MasterKeyId::new(text)).transpose();
@@ -483,7 +493,6 @@ fn master_keys(lookup: &Lookup<'_>, sources: &Sources<'_>) -> Result<Option<Mast
             (Some(command), None, Some(current)) => Ok(Some(MasterKeySource::Command {
                 command,
                 current: current.clone(),
-                settings_file: sources.file.map(|(name, _)| name.into()),
             })),
         },
     )

@@ -11,7 +11,8 @@ use headwater_model::pattern::Pattern;
 use headwater_model::{BackupState, DeploymentName, NamespaceFilter};
 use headwater_mongo::{conversion, lookalikes};
 use headwater_protocol::admin::{
-    AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, ReplicaSetStatus, SourceChanged,
+    AddDeployment, ChangeSource, DeploymentState, DeploymentView, Duplicates, DuplicatesRequest, Phase,
+    ReplicaSetStatus, SourceChanged,
 };
 use serde_json::json;
 use tokio::time::Instant;
@@ -64,6 +65,9 @@ pub enum Deployment {
         stop_balancer: bool,
         #[command(flatten)]
         filter: Filter,
+        /// Do not ask if the source already has a backup under another name; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Change the filter or the connection string: a new password, other hosts, a renamed replica set
     ///
@@ -194,6 +198,7 @@ impl Deployment {
                 no_encrypt,
                 stop_balancer,
                 filter,
+                yes,
             } => {
                 let request = AddDeployment {
                     name,
@@ -203,6 +208,10 @@ impl Deployment {
                     stop_balancer,
                     filter: filter.into_filter(),
                 };
+                if confirm::will_ask(yes, format) {
+                    confirm_duplicate(client, &request).await?;
+                }
+
                 let view: DeploymentView = client.post("/api/v1/deployments", &request).await?;
                 let view = until_reached(client, view).await;
                 format.print(&view, added_text)?;
@@ -279,6 +288,23 @@ impl Deployment {
 
 fn route(name: &DeploymentName) -> String {
     format!("/api/v1/deployments/{name}")
+}
+
+/// Asks before a source gets a second backup.
+async fn confirm_duplicate(client: &Client, request: &AddDeployment) -> Outcome {
+    let AddDeployment { name, uri, .. } = request;
+    let source = DuplicatesRequest { uri: uri.clone() };
+    // A daemon before 0.6.0 lacks the route, and adding the deployment reports every other error.
+    let found: Option<Duplicates> = client.post(&format!("{}/duplicates", route(name)), &source).await.ok();
+    let Some(earlier) = found.and_then(|found| found.deployments.into_iter().next()) else {
+        return Ok(());
+    };
+
+    let about = format!(
+        "This source already has a backup, named {earlier}. Adding {name} copies and stores all its data again. To continue \
+         the existing backup instead, repeat the command with its name."
+    );
+    confirm::typed(&about, name.as_str(), false)
 }
 
 /// Changes the filter of a deployment, its source, or both.

@@ -1,6 +1,7 @@
 //! `headwater key`: master keys of encryption at rest.
 
 mod export;
+mod record;
 
 use std::path::PathBuf;
 
@@ -43,6 +44,8 @@ pub enum Key {
     /// List the encrypted deployments with their master keys
     List,
     /// Encrypt the data keys with the current master key; the backups themselves are not rewritten
+    ///
+    /// The exit code is 5 if nothing changes while the daemon may not know of a newer key.
     Rotate {
         /// Only this deployment
         name: Option<DeploymentName>,
@@ -125,7 +128,8 @@ impl Key {
             }
             Key::Rotate { name } => {
                 let rotated = rotate(client, name.as_ref()).await?;
-                format.print(&rotated, |rotated| rotated_text(rotated))
+                format.print(&rotated, |rotated| rotated_text(rotated))?;
+                require_no_doubt(&rotated)
             }
         }
     }
@@ -173,6 +177,19 @@ async fn rotate(client: &Client, name: Option<&DeploymentName>) -> Outcome<Vec<R
         ));
     }
     Ok(rotated)
+}
+
+/// Fails if nothing has changed although the user may have named a new key, since the old one would be removed next.
+fn require_no_doubt(rotated: &[Rotated]) -> Outcome {
+    let has_changed = rotated.iter().any(|rotation| rotation.now.changed);
+    let doubt = rotated.iter().find_map(|rotation| rotation.now.doubt.as_ref());
+    match doubt {
+        Some(doubt) if !has_changed => {
+            let error = CommandError::new(Exit::Conflict, format!("the master key has not changed, and {doubt}"));
+            Err(error.help("keep the old key; give every daemon the new one, restart them, and repeat the command"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn list(views: &[DeploymentView], trash: &TrashView, status: &Status) -> String {

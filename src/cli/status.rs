@@ -132,6 +132,11 @@ fn text(status: &StatusView) -> String {
     );
     let of_store = status.replica_sets.iter().find_map(|set| set.store_warning.as_ref());
     out.extend(of_store.map(|text| format!("\nwarning: the store: {text}")));
+    let about_kit = status
+        .store
+        .as_ref()
+        .and_then(|store| store.kit.as_ref()?.remark.as_ref());
+    out.extend(about_kit.map(|text| format!("\nnote: {text}")));
     out.extend(status.copies.iter().map(copy_text));
     out.extend(
         status

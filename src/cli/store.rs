@@ -206,6 +206,7 @@ fn next_steps(report: &MoveReport) -> String {
             "{store} still has all its data. Remove it when `headwater verify data NAME --full` has passed."
         ));
     }
+    lines.push("Your recovery kit names the former store, so export a new one.".to_owned());
     lines.join("\n")
 }
 

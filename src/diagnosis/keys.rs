@@ -19,15 +19,15 @@ pub async fn diagnose_master_keys(
 ) -> Vec<Diagnosis> {
     let diagnosis = |text: String| Diagnosis::new("keys", subject, text);
     let mut diagnoses = Vec::new();
-    if let Some(source) = &settings.master_keys {
-        diagnoses.push(match master_keys::current(source, host).await {
+    let keyring = master_keys::keyring(settings, host);
+    if settings.master_keys.is_some() {
+        diagnoses.push(match keyring.current_master().await {
             Ok(id) => diagnosis(format!("the current master key is {id}")),
             Err(error) => diagnosis(error.to_string())
                 .failed("correct the section `encryption` of the settings, or the file or command that it refers to"),
         });
     }
 
-    let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
     for (name, wrapped) in data_keys {
         diagnoses.push(match keyring.open(name, wrapped).await {
             Ok(_) => diagnosis(format!("master key {} opens {name}", wrapped.master)),

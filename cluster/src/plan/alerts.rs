@@ -11,6 +11,7 @@ mod followers;
 mod given_source;
 mod inabilities;
 mod key_files;
+mod kit;
 mod plan;
 mod problem;
 mod stalls;
@@ -18,6 +19,8 @@ mod stores;
 
 pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, actor_failing, damage, evaluate, stopped};
 pub use given_source::GivenSource;
+pub use inabilities::lost_master_key;
+pub use kit::KitStanding;
 pub use plan::plan;
 pub use problem::{Problem, is_all_well, open_problems, state_of};
 pub use stalls::{Progress, ProgressWatch, Standstill, Standstills, stall};

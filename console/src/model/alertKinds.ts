@@ -11,6 +11,7 @@ export const ALERT_KINDS = {
   node_unable: { scope: "cluster", remedy: "nodes" },
   damage: { scope: "deployment", remedy: "checks" },
   key_missing: { scope: "cluster", remedy: "in_text" },
+  kit_outdated: { scope: "cluster", remedy: "in_text" },
   history_differs: { scope: "cluster", remedy: "stores" },
   stopped: { scope: "deployment", remedy: "deployment" },
   proof_late: { scope: "deployment", remedy: "checks" },

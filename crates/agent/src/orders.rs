@@ -589,6 +589,7 @@ mod tests {
             cluster: None,
             fault: None,
             machines: Vec::new(),
+            source_id: None,
         });
         assert_eq!(reports.trial_results().len(), 1);
         assert_eq!(prune_trials(&mut trials, &reports, vec![]), []);

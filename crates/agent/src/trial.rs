@@ -29,6 +29,7 @@ pub async fn carry_out(connect: &dyn Connect, timeout: Duration, order: SourceTr
         cluster: None,
         fault: None,
         machines: Vec::new(),
+        source_id: None,
     };
 
     let fault = match tokio::time::timeout(TRIAL_TIMEOUT, inspect_source(connect, timeout, &order, &mut result)).await {
@@ -79,6 +80,7 @@ async fn inspect_source(
 
     result.set = Some(set_of(&node, &hello, &order.uri).await?.clone());
     access::require_oplog(&node).await?;
+    result.source_id = node.set_id().await?;
     let demand = Demand {
         filter: order.filter.clone(),
         may_leave_out: true,

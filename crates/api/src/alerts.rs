@@ -80,7 +80,7 @@ impl Alerts {
     /// All present troubles and the alerts that ended: open ones first, then the newest.
     pub async fn alerts(&self) -> Result<Vec<AlertView>, RequestError> {
         let state = self.ctx.control.state();
-        let survey = self.status.survey(&state, None).await.require_complete()?;
+        let survey = self.status.survey_for_user(&state).await?;
         Ok(self.status.all_alerts(&state, &survey))
     }
 
@@ -89,7 +89,7 @@ impl Alerts {
         let control = &self.ctx.control;
         let missing = || RequestError::new(RequestErrorKind::NotFound, format!("there is no alert {id}"));
         let state = control.state();
-        let survey = self.status.survey(&state, None).await.require_complete()?;
+        let survey = self.status.survey_for_user(&state).await?;
 
         let found = self
             .status

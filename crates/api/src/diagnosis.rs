@@ -1,13 +1,13 @@
 //! Tests a whole installation, and collects reports for support. Every node tests its own machine and its links to the
 //! others, and an agent logs in at each source again. That reveals problems which open connections and caches would hide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use headwater_cluster::trash::Deletions;
-use headwater_cluster::{Deployment, NodeId};
+use headwater_cluster::{Deployment, NodeId, State};
 use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
 use headwater_model::{BackupState, DeploymentName, readable, redact};
 use headwater_node::context::NodeContext;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::deployments::Deployments;
+use crate::kit_watch::Asker;
 use crate::metrics::MetricsPage;
 use crate::router::{Router, SHORT};
 
@@ -61,6 +62,8 @@ impl Doctor {
         ];
         findings.extend(nodes.into_iter().chain(deployments).flatten());
         findings.extend(self.diagnose_settings().await);
+        findings.extend(self.diagnose_kit(&state).await);
+        findings.extend(diagnose_rotations(&state));
         if state.deployments.is_empty() {
             let nothing = Diagnosis::new("backup", "cluster", "no deployment is backed up");
             findings.push(nothing.warning("run `headwater deployment add NAME --uri …`"));
@@ -72,6 +75,17 @@ impl Doctor {
             );
         }
         findings
+    }
+
+    /// An outdated kit has an alert instead. An unrecorded one is no warning, since releases before 0.6.0 recorded none.
+    async fn diagnose_kit(&self, state: &State) -> Option<Diagnosis> {
+        let watch = &self.deployments.status.kit;
+        watch.refresh(&self.ctx, state, Asker::User).await;
+        let kit = watch.view(state).filter(|kit| kit.lacks.is_empty())?;
+
+        let is_current = |at: String| format!("the recovery kit of {at} has every master key and store");
+        let text = kit.exported.map(is_current).or(kit.remark)?;
+        Some(Diagnosis::new("keys", "cluster", text))
     }
 
     /// Compares the settings of the daemons that answer.
@@ -222,6 +236,14 @@ fn diagnose_cluster(view: &ClusterView) -> Diagnosis {
         }
         (Some(leader), None) => finding(format!("{counted}, and node {leader} is the leader")),
     }
+}
+
+fn diagnose_rotations(state: &State) -> impl Iterator<Item = Diagnosis> {
+    let former_keys = BTreeSet::from_iter(state.pending_rotations.values().flatten());
+    former_keys.into_iter().map(|key| {
+        let text = format!("a rotation has not reached the store, so a recovery still needs master key {key}");
+        Diagnosis::new("keys", "cluster", text).warning("keep that key; the daemons finish once the store takes writes")
+    })
 }
 
 fn diagnose_trash(deletions: &Deletions) -> Diagnosis {

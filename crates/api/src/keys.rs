@@ -1,16 +1,19 @@
 //! The data keys of deployments: created with the deployment, and wrapped again when the master key changes.
 
-use headwater_cluster::{Command, Deployment};
-use headwater_model::{DeploymentName, WrappedKey};
+use futures::future::join_all;
+use headwater_cluster::{Command, Deployment, NodeId, State};
+use headwater_model::{DeploymentName, MasterKeyId, WrappedKey};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::finish_rotation;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
+use headwater_peers::rpc::{self, PeerRequest};
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::sealed::record;
 
 use crate::deployments::Deployments;
+use crate::router::SHORT;
 
 impl Deployments {
     /// The data key for a deployment that is about to be added. A deployment that exists keeps its own.
@@ -22,7 +25,8 @@ impl Deployments {
     ) -> Result<Option<WrappedKey>, RequestError> {
         let ctx = &self.ctx;
         let existing_key = known.and_then(|deployment| deployment.key.clone());
-        if !wanted.unwrap_or(ctx.tuning.encrypt) {
+        let by_default = ctx.tuning.encrypt || was_recovered_encrypted(&ctx.control.state());
+        if !wanted.unwrap_or(by_default) {
             return Ok(None);
         }
         if existing_key.is_some() {
@@ -44,6 +48,13 @@ impl Deployments {
         let name = name.clone();
         rewrap(&self.ctx, directory, wrapped, |key| Command::RewrapKey { name, key }).await
     }
+}
+
+/// Whether the cluster was recovered, and has only encrypted deployments. Its former `encryption.byDefault` is lost with its
+/// settings, and the kits of releases before 0.6.0 say "off" even then.
+fn was_recovered_encrypted(state: &State) -> bool {
+    let are_all_encrypted = state.deployments.values().all(|deployment| deployment.key.is_some());
+    state.recoveries > 0 && !state.deployments.is_empty() && are_all_encrypted
 }
 
 /// Wraps the data key of a directory with the current master key, and records that by a command.
@@ -69,10 +80,40 @@ pub(crate) async fn rewrap(
     record::store_wrapped(ctx.objects.as_ref(), directory, key).await?;
     record::remove_earlier(ctx.objects.as_ref(), directory, key).await?;
     finish_rotation(ctx, directory, key.revision).await?;
+
+    let changed = rewrapped.is_some();
     Ok(Rewrapped {
-        changed: rewrapped.is_some(),
+        changed,
+        doubt: if changed {
+            None
+        } else {
+            doubt_about(ctx, &key.master).await
+        },
         encryption: encryption_view(key),
     })
+}
+
+/// Why the user may mean another key than this daemon's current one.
+async fn doubt_about(ctx: &NodeContext, current: &MasterKeyId) -> Option<String> {
+    if let Some(machine) = &ctx.tuning.machine
+        && let Some(reason) = machine.unseen_key_change().await
+    {
+        return Some(reason);
+    }
+
+    let state = ctx.control.state();
+    let transport = ctx.control.transport();
+    let differing = async |node: NodeId| {
+        let request = PeerRequest::CurrentMasterKey;
+        let answer: Option<MasterKeyId> = rpc::ask(transport.as_ref(), node, &request, &[], SHORT).await.ok()?;
+        let other = answer.filter(|other| other != current)?;
+        Some(format!(
+            "the current master key of node {node} is {other}, but that of node {} is {current}",
+            ctx.node
+        ))
+    };
+    let others = state.nodes.keys().copied().filter(|node| *node != ctx.node);
+    join_all(others.map(differing)).await.into_iter().flatten().next()
 }
 
 pub(crate) fn encryption_view(key: &WrappedKey) -> EncryptionView {

@@ -15,10 +15,12 @@ mod copies;
 mod deployments;
 mod diagnosis;
 mod drills;
+mod duplicates;
 mod followers;
 mod holds;
 mod identity;
 mod keys;
+mod kit_watch;
 mod membership;
 mod metrics;
 mod namespaces;
@@ -63,6 +65,7 @@ pub use deployments::Deployments;
 pub use diagnosis::Doctor;
 pub use holds::Holds;
 use identity::SourceIdentity;
+use kit_watch::KitWatch;
 pub use metrics::MetricsPage;
 pub use past::Past;
 pub use present::Presence;
@@ -154,6 +157,7 @@ impl Api {
             peers: peers.clone(),
             agents: agents.clone(),
             store: store.clone(),
+            kit: KitWatch::default(),
         });
         let alerts = Arc::new(Alerts {
             ctx: ctx.clone(),

@@ -116,6 +116,7 @@ impl Server {
                 encode(names.map(|names| current.leaving(&next, &names)))
             }
             PeerRequest::Settings => encode(SharedSettings::of(&ctx.tuning)),
+            PeerRequest::CurrentMasterKey => encode(ctx.tuning.keyring.current_master().await.ok()),
             PeerRequest::Diagnose => encode(api.diagnosis.diagnose_here().await),
             PeerRequest::Report => encode(api.diagnosis.report_here().await),
             PeerRequest::Actors(only) => encode(self.node.tree.views(only.as_ref())),

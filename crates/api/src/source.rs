@@ -116,7 +116,7 @@ impl Deployments {
     }
 
     /// What an agent has found; `None` if none answered.
-    async fn run_trial(&self, order: SourceTrial) -> Result<Option<SourceTried>, RequestError> {
+    pub(crate) async fn run_trial(&self, order: SourceTrial) -> Result<Option<SourceTried>, RequestError> {
         self.router
             .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
             .await
@@ -316,6 +316,7 @@ mod tests {
             cluster: cluster.map(str::to_owned),
             fault,
             machines: Vec::new(),
+            source_id: None,
         }
     }
 

@@ -27,6 +27,7 @@ use headwater_store::objects::StoreError;
 use headwater_store::ownership;
 
 use crate::Api;
+use crate::kit_watch::Asker;
 use crate::server::Server;
 
 /// How long a command may take at the leader before its outcome is unknown.
@@ -162,7 +163,9 @@ pub async fn start(
             let present = present.clone();
             async move {
                 let state = status.ctx.control.state();
-                let (survey, ()) = futures::join!(status.survey(&state, None), present.record_losses_of_clusters());
+                let kit = status.kit.refresh(&status.ctx, &state, Asker::Monitor);
+                let (survey, (), ()) =
+                    futures::join!(status.survey(&state, None), present.record_losses_of_clusters(), kit);
                 survey.alert_inputs(&status)
             }
             .boxed()
@@ -277,6 +280,7 @@ fn tuning_from(settings: &Settings) -> Tuning {
             settings.store.to_string(),
             settings.oplog_store.as_ref().map(ToString::to_string),
         ),
+        recovery_stores: settings.all_stores().cloned().collect(),
         oplog_interval_ms: settings.oplog_interval_ms,
         window_image_entries: settings.window_image_entries,
         window_image_budget_bytes: settings.window_image_budget_bytes,

@@ -23,6 +23,7 @@ use headwater_protocol::redact;
 use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
+use crate::kit_watch::KitWatch;
 use crate::router::Router;
 use crate::schedule::add_keep_reasons;
 use crate::{checkpoints, warnings};
@@ -35,6 +36,7 @@ pub struct StatusViews {
     pub(crate) peers: Arc<Peers>,
     pub(crate) agents: Arc<Agents>,
     pub(crate) store: Arc<StoreStatus>,
+    pub(crate) kit: KitWatch,
 }
 
 impl StatusViews {

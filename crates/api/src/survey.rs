@@ -40,6 +40,7 @@ use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::checkpoints;
+use crate::kit_watch::Asker;
 use crate::status::{StatusViews, restorable};
 use crate::unopened::{self, Unopened};
 
@@ -124,6 +125,7 @@ impl Survey {
             stores: probed_store::safeties(&views.ctx),
             leader_now_ms: Some(views.peers.leader_now_ms()),
             given_source: views.ctx.given_source.lock().clone(),
+            kit: views.kit.standing(&views.ctx.control.state()),
         }
     }
 
@@ -194,7 +196,10 @@ fn add_agent_problem(status: &mut ReplicaSetStatus, unopened: &[Problem], now_ms
     problems.retain(|problem| problem.state != BackupState::NoAgent);
     problems.extend(unopened.iter().cloned());
     status.problem = unopened.first().map(|problem| problem.reason.clone());
+    set_problems(status, problems, now_ms);
+}
 
+fn set_problems(status: &mut ReplicaSetStatus, problems: Vec<Problem>, now_ms: i64) {
     let health = health::of(problems, status.phase == Phase::Complete, now_ms);
     status.state = Some(health.state);
     status.troubles = health.troubles;
@@ -240,6 +245,11 @@ impl StatusViews {
             if let Some(reported) = unopened.of_sets.get(&set) {
                 add_agent_problem(&mut report.status, reported, now_ms);
             }
+            if let Some(lost_key) = alerts::lost_master_key(state, set.deployment()) {
+                let mut problems = health::problems(&report.status.troubles, now_ms);
+                problems.push(lost_key);
+                set_problems(&mut report.status, problems, now_ms);
+            }
             sets.insert(set, report);
         }
 
@@ -248,6 +258,13 @@ impl StatusViews {
             unopened: unopened.of_deployments,
             errors,
         }
+    }
+
+    /// A complete survey for a user, who may just have exported a recovery kit.
+    pub(crate) async fn survey_for_user(&self, state: &State) -> Result<Survey, RequestError> {
+        let kit = self.kit.refresh(&self.ctx, state, Asker::User);
+        let (survey, ()) = futures::join!(self.survey(state, None), kit);
+        survey.require_complete()
     }
 
     /// The replica sets of one deployment, and its state.
@@ -265,7 +282,7 @@ impl StatusViews {
     pub async fn status(&self) -> Result<Status, RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
-        let survey = self.survey(&state, None).await.require_complete()?;
+        let survey = self.survey_for_user(&state).await?;
 
         let deployments = state.deployments.keys().map(|name| {
             let health = survey.health(&state, name, self.ctx.now_ms());
@@ -327,6 +344,7 @@ impl StatusViews {
             oplog_uri,
             problems: problems.map(|problem| problem.reason).collect(),
             warning: self.ctx.store_health.rejection(),
+            kit: self.kit.view(state),
         }
     }
 

@@ -137,6 +137,8 @@ kinds! {
         "stored data is damaged";
     KeyMissing = "key_missing", Critical, Cluster, InText,
         "a daemon cannot get a master key that backups need";
+    KitOutdated = "kit_outdated", Warning, Cluster, InText,
+        "the last exported recovery kit lacks a master key, a store or a second copy";
     HistoryDiffers = "history_differs", Critical, Cluster, Stores,
         "the control state, the store or a copy was set back or cloned";
     Stopped = "stopped", Warning, Deployment, Deployment,

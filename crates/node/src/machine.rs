@@ -15,6 +15,9 @@ pub trait Machine: Debug + Send + Sync {
     /// A store that shares this machine with all these members of a source, and has no second copy elsewhere.
     async fn store_beside(&self, members: Vec<MachineMarks>) -> Option<StoreUri>;
 
+    /// Why this process may not know of a master key that the user has made the current one.
+    async fn unseen_key_change(&self) -> Option<String>;
+
     /// System, settings and log, without secrets.
     fn report(&self) -> NodeReport;
 }

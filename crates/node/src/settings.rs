@@ -8,7 +8,7 @@ use headwater_cluster::alerts::{Directory, Thresholds};
 use headwater_cluster::placement::NodeTimeouts;
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{NodeId, Program};
-use headwater_model::limits;
+use headwater_model::{StoreUri, limits};
 use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::mongodb::BackingSet;
 use headwater_store::oplog_store::MergeSettings;
@@ -56,6 +56,8 @@ pub struct Tuning {
     pub backing_sets: Vec<BackingSet>,
     /// The addresses of the store, and of the oplog's if that is another one, without credentials.
     pub store_uris: (String, Option<String>),
+    /// The stores and second copies that a recovery kit must name.
+    pub recovery_stores: Vec<StoreUri>,
     /// The stores and second copies, with the verdicts of their probes.
     pub probed_stores: Vec<Arc<ProbedStore>>,
     /// The time between two regular probes of each.
@@ -160,6 +162,7 @@ impl Default for Tuning {
             metrics: Metrics::default(),
             channels: Channels::default(),
             store_uris: (String::new(), None),
+            recovery_stores: Vec::new(),
             probed_stores: Vec::new(),
             probe_interval: Duration::from_secs(limits::STORE_PROBE_INTERVAL_S),
             keyring: Keyring::default(),

@@ -84,6 +84,8 @@ pub enum PeerRequest {
     Leaving(ReplicaSetId, NamespaceFilter),
     /// To any node: its [`super::shared_settings::SharedSettings`].
     Settings,
+    /// To any node: the name of its current master key, if it can get that key.
+    CurrentMasterKey,
     /// To the leader: let an agent try a connection string.
     TrySource(SourceTrial),
     /// To the leader: send a test notification to every channel.

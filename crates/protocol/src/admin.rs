@@ -47,6 +47,22 @@ pub struct ChangeSource {
     pub new_source: bool,
 }
 
+/// A source that is about to be added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DuplicatesRequest {
+    /// Its connection string, with its password.
+    pub uri: String,
+}
+
+/// The backups that a source has already.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Duplicates {
+    /// Their names; also empty if no agent reached the source.
+    pub deployments: Vec<DeploymentName>,
+}
+
 /// A deployment with its new connection string.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -162,6 +178,9 @@ pub struct EncryptionView {
 pub struct Rewrapped {
     /// Whether the data key is now encrypted with another master key than before.
     pub changed: bool,
+    /// If it is not: why the daemon may not know of a newer master key, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
     /// The present keys.
     #[serde(flatten)]
     pub encryption: EncryptionView,
@@ -327,7 +346,7 @@ impl std::fmt::Display for Behind {
         let age = headwater_model::readable::seconds(self.seconds);
         write!(
             f,
-            "the backup ends {age} ago, and may lack later writes: {}",
+            "the backup's newest change is {age} old, and later writes may be missing: {}",
             self.reason
         )
     }
@@ -511,6 +530,21 @@ pub struct StoreView {
     pub former_master_keys: Vec<headwater_model::MasterKeyId>,
     /// What it rejects although backups go on, such as deletions.
     pub warning: Option<String>,
+    /// What it records of the last recovery kit; missing while it does not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kit: Option<KitView>,
+}
+
+/// The last recovery kit that `headwater key export` has written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KitView {
+    /// When it was exported, RFC 3339; `null` if no export is recorded.
+    pub exported: Option<String>,
+    /// The master keys and stores that it lacks, for people.
+    pub lacks: Vec<String>,
+    /// What to do if backups are encrypted and no export is recorded, for people.
+    pub remark: Option<String>,
 }
 
 /// How much oplog was stored in a span of time.

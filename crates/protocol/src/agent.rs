@@ -178,6 +178,9 @@ pub struct SourceTried {
     /// The machine of each member of a replica set; empty if one is not known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineMarks>,
+    /// The `replicaSetId` of a replica set, if the login may read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
 }
 
 /// One deployment to stream.

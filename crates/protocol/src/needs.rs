@@ -8,7 +8,9 @@ use headwater_model::retention::PERIODS;
 use headwater_model::{Feature, KeyRole, Level, NamespaceFilter};
 
 use crate::access::CreateKey;
-use crate::admin::{AddDeployment, ChangeSource, ClusterView, Destination, RestoreOrder, RestoreRequest, Topology};
+use crate::admin::{
+    AddDeployment, ChangeSource, ClusterView, Destination, DuplicatesRequest, RestoreOrder, RestoreRequest, Topology,
+};
 use crate::copies::ReclaimRequest;
 use crate::drills::DrillReport;
 use crate::follow::PromotionRequest;
@@ -108,6 +110,7 @@ unchanged! {
     ChangeSource { uri, new_source }
     DefinitionsRequest { at, sizes, options }
     DiffRequest { namespaces, from, to, to_source, uri, show, options }
+    DuplicatesRequest { uri }
     ExpectedPurges { patterns }
     GroomRequest { dry_run }
     HoldRequest { at, reason }

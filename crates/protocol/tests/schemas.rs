@@ -8,9 +8,9 @@ use headwater_model::NamespaceFilter;
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
-    AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, OplogAmount, RestoreOrder,
-    RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery,
-    Timeline,
+    AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, Duplicates, DuplicatesRequest,
+    OplogAmount, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged,
+    Status, TakeSnapshotQuery, Timeline,
 };
 use headwater_protocol::agent::Accepted;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
@@ -56,6 +56,7 @@ fn schemas() -> Map<String, Value> {
         [
             AddDeployment,
             ChangeSource,
+            DuplicatesRequest,
             DeleteSnapshotQuery,
             ActorsQuery,
             TakeSnapshotQuery,
@@ -101,6 +102,7 @@ fn schemas() -> Map<String, Value> {
             Namespaces,
             DeploymentView,
             SourceChanged,
+            Duplicates,
             Rewrapped,
             Timeline,
             OplogAmount,

@@ -23,6 +23,8 @@ pub(crate) use replica_set::{StoreSelector, is_in_one_store, is_in_part, saved_l
 pub const CLAIM: &str = "cluster";
 /// The record that names the oldest release that may work with a store.
 pub const RELEASE: &str = "release";
+/// The record that describes the last exported recovery kit.
+pub const KIT: &str = "kit";
 /// The directory of the catalogs.
 pub const CATALOGS: &str = "catalog/";
 /// The directory of the names up to which catalogs were deleted.
@@ -89,6 +91,7 @@ pub(crate) fn is_bookkeeping(key: &str) -> bool {
 /// Whether an object can change without changing its length. Almost all keys are written only once.
 pub(crate) fn may_change(key: &str) -> bool {
     is_revision_of(RELEASE, key)
+        || is_revision_of(KIT, key)
         || key.starts_with(data_keys::ALL)
         || is_in_part(key, cursors::NAME)
         || is_in_part(key, replica_set::LISTINGS)

@@ -41,6 +41,7 @@ pub mod fence;
 pub mod health;
 pub mod images;
 pub mod json_record;
+pub mod kit_record;
 pub mod layout;
 pub mod markers;
 pub mod memory_blocks;

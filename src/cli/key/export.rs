@@ -1,5 +1,6 @@
 //! `headwater key export`: saves a recovery kit, after testing that its keys open the store.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -7,16 +8,17 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_config::Settings;
 use headwater_host::real::read_pem;
-use headwater_model::StoreUri;
+use headwater_model::{MasterKeyId, StoreUri};
 use headwater_store::backend::open::Access;
 use headwater_store::layout;
 use serde::Serialize;
 
+use super::record;
 use crate::cli::{daemon, typed};
-use crate::keys;
-use crate::output::Format;
+use crate::output::{Format, remark};
 use crate::recover::Recovery;
 use crate::recovery_kit::{self, Kit};
+use crate::{keys, master_keys};
 
 /// The options of `key export`.
 #[derive(Debug, Args)]
@@ -44,6 +46,7 @@ pub struct Export {
 #[derive(Serialize)]
 struct Exported {
     done: bool,
+    recorded: bool,
     files: Vec<String>,
     deployments: Vec<String>,
     not_included: Vec<String>,
@@ -61,7 +64,8 @@ impl Export {
         let flags = daemon::store_flags(self.store, self.master_key_file);
         let config = self.config.as_deref();
         let settings = daemon::settings(flags.clone(), config)?;
-        let (deployments, has_encrypted) = recoverable_deployments(&settings).await?;
+        let (deployments, mut master_keys) = recoverable_deployments(&settings).await?;
+        let has_encrypted = !master_keys.is_empty();
         let kit = daemon::resolve_from_sources(flags, config, |sources| Kit::plan(sources, has_encrypted))?;
 
         let mut files = vec![(recovery_kit::SETTINGS.to_owned(), kit.settings.clone())];
@@ -75,12 +79,22 @@ impl Export {
         }
 
         files.insert(0, ("README.txt".to_owned(), kit.instructions(&deployments)));
+        let mut recorded = false;
         if !self.dry_run {
             write(directory, &files)?;
+            master_keys.extend(master_keys::held(&settings));
+            match record::write(&settings, master_keys).await {
+                Ok(()) => recorded = true,
+                Err(error) => remark(&format!(
+                    "warning: the kit is complete, but the store could not record it, so the daemons do not know of it: {}",
+                    error.message
+                )),
+            }
         }
 
         let exported = Exported {
             done: !self.dry_run,
+            recorded,
             files: files.into_iter().map(|(name, _)| name).collect(),
             deployments,
             not_included: kit.not_included,
@@ -89,8 +103,8 @@ impl Export {
     }
 }
 
-/// The deployments that a recovery with these settings finds, and whether any is encrypted. Fails if a key is missing.
-async fn recoverable_deployments(settings: &Settings) -> Outcome<(Vec<String>, bool)> {
+/// The deployments that a recovery with these settings finds, and the master keys that open them. Fails if a key is missing.
+async fn recoverable_deployments(settings: &Settings) -> Outcome<(Vec<String>, BTreeSet<MasterKeyId>)> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
     let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
 
@@ -105,7 +119,7 @@ async fn recoverable_deployments(settings: &Settings) -> Outcome<(Vec<String>, b
         .map_err(|error| error.help(help))?;
     let plan = recovery.plan().map_err(|_| empty())?;
     let names = plan.report.deployments.iter().map(|found| found.name.to_string());
-    Ok((names.collect(), recovery.has_encrypted_deployments()))
+    Ok((names.collect(), recovery.master_keys()))
 }
 
 fn write(directory: &Path, files: &[(String, String)]) -> Outcome {
@@ -122,14 +136,14 @@ fn write(directory: &Path, files: &[(String, String)]) -> Outcome {
 }
 
 fn exported_text(exported: &Exported, directory: &Path) -> String {
-    let opened = if exported.deployments.is_empty() {
-        "no deployment yet".to_owned()
-    } else {
-        exported.deployments.join(", ")
+    let backups = match exported.deployments.as_slice() {
+        [] => "no backup yet".to_owned(),
+        [only] => format!("one backup, named {only}"),
+        several => format!("backups named {}", several.join(", ")),
     };
     format!(
-        "{} {}: {}.\nThese settings and keys open the store, which has {opened}.\n\nNot in the kit:\n- {}\n\n\
-         Keep the kit in a safe place, and export again after changing the master key or the store's credentials.",
+        "{} {}: {}.\nThese settings and keys open the store. It has {backups}.\n\nNot in the kit:\n- {}\n\n\
+         Keep the kit in a safe place, and export again after changing the master key, the stores or their credentials.",
         if exported.done { "Wrote" } else { "Would write" },
         directory.display(),
         exported.files.join(", "),

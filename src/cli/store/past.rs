@@ -57,7 +57,7 @@ impl History {
         };
 
         let bucket = S3Bucket::connect(location, host).await.map_err(store_error)?;
-        let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
+        let keyring = master_keys::keyring(&settings, host);
         let until = location.as_of.unwrap_or(Timestamp::MAX);
         let found = history::catalogs(&bucket, &keyring, until, self.limit.get().into()).await;
         format.print(&found.map_err(store_error)?, |found| catalogs_text(found))

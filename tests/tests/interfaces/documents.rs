@@ -403,6 +403,7 @@ fn orders_requests() -> Result<Vec<Value>> {
         cluster: set.map(str::to_owned),
         fault,
         machines: machines.clone(),
+        source_id: set.map(str::to_owned),
     };
     let mut trials = Vec::from(faults().map(|fault| tried(None, Some(fault))));
     trials.push(tried(Some("a"), None));

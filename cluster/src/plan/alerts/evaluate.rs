@@ -11,6 +11,7 @@ use headwater_model::{BackupState, DeploymentName, Phase, ReplicaSetId, redact};
 use serde::{Deserialize, Serialize};
 
 use super::given_source::{self, GivenSource};
+use super::kit::KitStanding;
 use super::problem::Problem;
 use super::stalls::{self, Progress, Standstills};
 use super::stores::{self, StoreSafety};
@@ -159,6 +160,8 @@ pub struct AlertInputs {
     pub leader_now_ms: Option<i64>,
     /// What this process was started with, if it is a quickstart.
     pub given_source: Option<GivenSource>,
+    /// The last exported recovery kit.
+    pub kit: KitStanding,
 }
 
 /// Finds everything that is wrong now. What cannot be seen is left out: [`super::plan()`] leaves the alerts about it as
@@ -190,6 +193,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, leader_now_ms));
     found.extend(key_files::problems(state));
+    found.extend(inputs.kit.problem());
     found.extend(
         inputs
             .given_source
@@ -245,11 +249,11 @@ fn reported_problems(
 ) -> Vec<Problem> {
     let mut found = Vec::new();
     for problem in &health.problems {
-        // Stopped deployments, stalls, disagreements and damaged objects are in the control state, and are reported from there.
+        // Stopped deployments, stalls, disagreements, damage and lost keys are in the control state, and are reported from there.
         let is_in_control_state = problem.state == BackupState::Stopped
             || matches!(
                 problem.kind,
-                AlertKind::Damage | AlertKind::HistoryDiffers | AlertKind::Stalled
+                AlertKind::Damage | AlertKind::HistoryDiffers | AlertKind::Stalled | AlertKind::KeyMissing
             );
         if thresholds.is_due(problem, now_ms) && !is_in_control_state {
             found.push(problem.about(set));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{Feature, limits};
 
 use super::evaluate::AlertInputs;
+use super::kit::KitStanding;
 use super::problem::Problem;
 use super::stores;
 use crate::command::Command;
@@ -42,6 +43,7 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
     let is_over = |alert: &Alert| match alert.kind {
         AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
         AlertKind::StoreUnsafe => stores::is_observable(&inputs.stores, alert),
+        AlertKind::KitOutdated => inputs.kit != KitStanding::Unread,
         AlertKind::Stalled => inputs.standstills.is_some(),
         _ => is_observable(state, inputs, alert),
     };

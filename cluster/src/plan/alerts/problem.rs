@@ -129,6 +129,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::NodeDown
         | AlertKind::NodeUnable
         | AlertKind::KeyMissing
+        | AlertKind::KitOutdated
         | AlertKind::VerificationLate
         | AlertKind::DrillFailed
         | AlertKind::DrillLate

@@ -2,7 +2,8 @@
 
 use headwater_model::NamespaceFilter;
 use headwater_protocol::admin::{
-    AddDeployment, ChangeSource, DeploymentView, OplogAmount, Rewrapped, SourceChanged, Timeline,
+    AddDeployment, ChangeSource, DeploymentView, Duplicates, DuplicatesRequest, OplogAmount, Rewrapped, SourceChanged,
+    Timeline,
 };
 use headwater_protocol::agent::Accepted;
 
@@ -19,6 +20,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/deployments/{name}", View, "deployment show", "Shows a deployment.", deployment),
         delete("/api/v1/deployments/{name}", Operate, "deployment remove", "Moves a deployment with all its snapshots to the trash.", remove_deployment),
         post("/api/v1/deployments/{name}/source", Operate, "deployment update", "Changes the connection string of the source, after an agent has tried it.", change_source),
+        post("/api/v1/deployments/{name}/duplicates", Operate, "deployment duplicates", "Lists the deployments that already back up a source that is about to get this name.", duplicates),
         post("/api/v1/deployments/{name}/filter", Operate, "deployment filter", "Replaces the filter that decides which collections are backed up.", set_filter),
         post("/api/v1/deployments/{name}/stop", Operate, "deployment stop", "Stops the backup of a deployment. Its snapshots stay.", stop),
         post("/api/v1/deployments/{name}/restart", Operate, "deployment restart", "Starts a stopped backup again.", restart),
@@ -65,6 +67,16 @@ async fn remove_deployment(request: Authorized) -> Answer<Accepted> {
 async fn change_source(request: Authorized, change: ChangeSource) -> Answer<SourceChanged> {
     let name = request.deployment()?;
     Ok(request.api.deployments.change_source(&name, change).await?)
+}
+
+async fn duplicates(request: Authorized, source: DuplicatesRequest) -> Answer<Duplicates> {
+    let found = request
+        .api
+        .deployments
+        .duplicates(&request.deployment()?, &source.uri)
+        .await?;
+    let deployments = found.into_iter().filter(|name| request.caller.covers(name)).collect();
+    Ok(Duplicates { deployments })
 }
 
 async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<DeploymentView> {

@@ -162,6 +162,12 @@ impl Keyring {
         wrapping::unwrap(&master, deployment, wrapped).map_err(|error| locked(deployment, error))
     }
 
+    /// The name of the current master key, after the key itself was fetched.
+    pub async fn current_master(&self) -> Result<MasterKeyId, KeyError> {
+        let id = self.0.masters.current().await?;
+        Ok(self.0.masters.key(&id).await?.id)
+    }
+
     /// Whether the master keys come from a service.
     pub fn is_remote(&self) -> bool {
         self.0.masters.is_remote()

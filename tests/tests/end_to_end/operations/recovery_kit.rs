@@ -87,6 +87,11 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     }
     compare(source.client(), spare.client(), "the first command of the README").await?;
 
+    // The kits of release 0.5.0 say so.
+    std::fs::write(
+        &settings,
+        std::fs::read_to_string(&settings)?.replace("byDefault: \"on\"", "byDefault: \"off\""),
+    )?;
     says(
         &Headwater::end(with_kit("cluster recover --yes --force")).await?,
         0,
@@ -108,5 +113,9 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
             .ok())
     })
     .await?;
-    until_stored(&new, source.mark("continued").await?).await
+    until_stored(&new, source.mark("continued").await?).await?;
+
+    let again = new.json(&["deployment", "add", "shop", "--uri", &source.uri()]).await?;
+    ensure!(again["encryption"].is_object(), "{again}");
+    Ok(())
 }
