@@ -1,6 +1,8 @@
 // What administrators do seldom, and mostly when something has gone wrong.
 
 import assert from "node:assert/strict";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { after, test } from "node:test";
 import type { ClusterView, DeploymentView, SnapshotView } from "../generated/api";
 import { eventually } from "./environment/servers";
@@ -15,6 +17,21 @@ const { servers, source, target, visitAsAdmin } = shop;
 after(shop.stop);
 await servers.call("POST", "deployments", { name: "shop", uri: source.uri, encrypt: true });
 await shop.stored();
+
+test("the shown commands start a standby, which the overview lists, and promote it", async () => {
+  const standby = await servers.startMongod("standby");
+  await writeFile(join(servers.folder, "target.uri"), standby.uri);
+  await visitAsAdmin(async (user) => {
+    await user.open("deployments/shop/standby");
+    const promotion = await user.shownCommand("While the source runs");
+    await servers.shell(`${await user.shownCommand("To start a standby")} --yes`);
+
+    await user.open("");
+    await user.sees("following", user.row("shop"));
+    await servers.shell(`${promotion} --yes`);
+  });
+  assert.equal(await standby.client.db("shop").collection("orders").countDocuments(), 3000);
+});
 
 async function review(user: User, uri: string) {
   await user.type("Connection string", uri);

@@ -10,6 +10,7 @@ import { Remedy } from "../pages/Remedy";
 import { FollowerSummary } from "../restore/Follower";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
+import { StandbyTab } from "../restore/StandbyTab";
 import { UndoTab } from "../restore/UndoTab";
 import { DeploymentContext, isConnecting, kindOf, lastBehind } from "../state/deployment";
 import { usePoll } from "../state/requests";
@@ -34,6 +35,7 @@ const TABS: { title: string; View: ComponentType; right?: Right; needsLink?: boo
   { title: "Restore", View: RestoreTab, right: "restore" },
   { title: "Rewind", View: RewindTab, right: "restore" },
   { title: "Undo", View: UndoTab, right: "restore", needsLink: true },
+  { title: "Standby", View: StandbyTab, right: "restore" },
   { title: "Snapshots", View: SnapshotsTab },
   { title: "Growth", View: GrowthTab },
   { title: "Schedule", View: ScheduleTab },

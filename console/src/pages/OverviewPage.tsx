@@ -3,6 +3,7 @@ import type { Overview } from "../../generated/api";
 import { service } from "../api/service";
 import { FilterFields, filterOf } from "../deployment/Filter";
 import { counted, formatCount, formatGrowth, formatSpace, formatSpan } from "../model/format";
+import { FollowerBadge } from "../restore/Follower";
 import { deploymentLink } from "../state/route";
 import { DialogButton } from "../ui/actions";
 import type { FormValues } from "../ui/Form";
@@ -36,6 +37,12 @@ export function OverviewPage() {
                 <Badge tone={drill.verdict === "passed" ? "good" : "bad"}>{drill.verdict}</Badge>
               </Detailed>
             ),
+          Standby: ({ followers }) =>
+            followers?.map((follower) => (
+              <a key={follower.restore} href={`#/restores/${follower.restore}`}>
+                <FollowerBadge follower={follower} />
+              </a>
+            )),
           Alerts: (row) => (row.open_alerts ? <a href="#/alerts">{row.open_alerts} open</a> : null),
         }}
       />

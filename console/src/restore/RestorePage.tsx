@@ -121,7 +121,8 @@ function Progress({ restore }: { restore: RestoreView }) {
         of={{
           Step: isRunning && restore.step,
           Documents: !isStreamed && formatCount(restore.documents_done),
-          Written: (
+          // Only the command knows the size of a data directory.
+          Written: (restore.bytes_done > 0 || !isStreamed) && (
             <Detailed detail={isRunning && `of about ${formatBytes(restore.bytes_total)}`}>
               {formatBytes(restore.bytes_done)}
             </Detailed>

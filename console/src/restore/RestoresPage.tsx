@@ -42,7 +42,7 @@ export function RestoresPage() {
                 State: (restore) => <RestoreBadge restore={restore} />,
                 "Point in time": ({ plan }) => <Time of={plan.at} />,
                 Target: ({ plan }) => <UserText>{plan.to}</UserText>,
-                Written: (restore) => formatBytes(restore.bytes_done),
+                Written: (restore) => (restore.bytes_done > 0 ? formatBytes(restore.bytes_done) : null),
                 Started: (restore) => <Time of={restore.created} />,
               }}
             />

@@ -11,9 +11,12 @@ import { route } from "../state/route";
 
 /** More than the longest namespace, so that no name of a collection is ever shortened. */
 const SHOWN_CHARACTERS = 300;
+/** A table widens its column for a text up to this length. Longer ones break, so that the other columns stay visible. */
+const UNBROKEN_CHARACTERS = 24;
 
 export function UserText({ children: text }: { children: string }) {
   const [isWhole, setWhole] = useState(false);
+  if (text.length <= UNBROKEN_CHARACTERS) return <bdi class="short">{text}</bdi>;
   if (text.length <= SHOWN_CHARACTERS) return <bdi>{text}</bdi>;
   return (
     <>

@@ -61,7 +61,7 @@ async function freePort() {
 }
 
 export class Servers {
-  private readonly folder = mkdtempSync(join(tmpdir(), "headwater-console-"));
+  readonly folder = mkdtempSync(join(tmpdir(), "headwater-console-"));
   private readonly headwater = join(this.folder, "headwater");
   private readonly children: ChildProcess[] = [];
   private readonly clients: MongoClient[] = [];

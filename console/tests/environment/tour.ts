@@ -73,7 +73,7 @@ export async function tour(
   await stop("snapshots", tab("snapshots"));
   await stop("snapshot-deletion", () => user.press("Delete"));
   await stop("calendar", press("Close"), press("Calendar"));
-  for (const name of ["growth", "schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
+  for (const name of ["standby", "growth", "schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
   for (const name of ["restores", "alerts", "trash", "agents", "stores", "keys", "audit"])
     await stop(name, () => user.open(name));
   await stop(

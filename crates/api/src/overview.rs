@@ -85,6 +85,7 @@ fn summary(
         storage: parts.storage.into_iter().reduce(sum),
         next_snapshot: next_snapshot_ms.map(rfc3339),
         last_drill: crate::drills::last_drill(state, &deployment.name),
+        followers: deployment.followers.clone(),
         open_alerts: parts.alerts.len(),
         agents: agents.into_values().cloned().collect(),
     }

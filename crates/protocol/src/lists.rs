@@ -76,6 +76,9 @@ pub struct DeploymentSummary {
     /// Its last drill.
     #[serde(default)]
     pub last_drill: Option<crate::drills::DrillView>,
+    /// Its followers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followers: Vec<crate::follow::FollowerView>,
     /// How many of its alerts are open.
     pub open_alerts: usize,
     /// The agents that read its replica sets.
