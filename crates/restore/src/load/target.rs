@@ -379,9 +379,10 @@ impl Target {
         Ok(database.run_raw_cursor_command(command).await?.with_type())
     }
 
-    /// Whether a collection has no documents.
+    /// Whether a collection has no documents. It asks for no field, since an `_id` may be text that the driver cannot read.
     pub async fn is_empty(&self, data: &DataCollection) -> Result<bool, LoadError> {
-        let find = doc! { "find": &data.name.coll, "limit": 1, "singleBatch": true, "projection": { "_id": 1 } };
+        let nothing = doc! { "_id": 0, "found": { "$literal": true } };
+        let find = doc! { "find": &data.name.coll, "limit": 1, "singleBatch": true, "projection": nothing };
         let reply = self.run(&data.name.db, &data.reading(find)).await?;
         Ok(first_batch(&reply).next().is_none())
     }

@@ -208,17 +208,13 @@ async fn a_right_target_passes_and_the_verdict_says_what_it_cannot_know() -> Res
     fill(stage.case.source.client(), "sessions", 0..5).await?;
     stage.at = stage.case.stored().await?;
 
-    // While the last collection gets its name, the server deletes what has expired, and an application writes.
-    let mut renames = 0;
-    let is_last_rename = move |command: &Document| {
-        renames += usize::from(name_of(command) == "renameCollection");
-        renames > COLLECTIONS.len()
-    };
-    let meanwhile = "{delete: 'headwater-restore.sessions', deletes: [{q: {}, limit: 0}]},
-        {insert: 'customers', documents: [{_id: 'new'}]}";
+    // Once all collections have their names, the server deletes what has expired, and an application writes.
+    let is_last_count = |command: &Document| command.get_str("count").is_ok_and(|name| name == "customers");
+    let meanwhile =
+        "{delete: 'sessions', deletes: [{q: {}, limit: 0}]}, {insert: 'customers', documents: [{_id: 'new'}]}";
     let options = ["--verify", "--drop", "--output=json"];
     let ended = stage
-        .restore(&options, is_last_rename, Disturbance::Run(meanwhile), false)
+        .restore(&options, is_last_count, Disturbance::Run(meanwhile), false)
         .await?;
     says(&ended, 0, &["shop.orders has documents with other fields before _id"])?;
     assert_eq!(count(stage.proxy.behind.client(), "shop", "orders").await?, 201);
