@@ -32,21 +32,28 @@ fn others_with<'a>(
     others.filter(move |other| source_id(state, other) == Some(id))
 }
 
-/// The warning for a new deployment whose source had a backup already.
-pub(crate) fn warning(state: &State, name: &DeploymentName, now_ms: i64) -> Option<String> {
-    let created_ms = state.deployments.get(name)?.created_ms;
-    if now_ms - created_ms > MENTIONED_MS {
-        return None;
+impl Deployments {
+    /// The warning for a new deployment whose source had a backup already. It names only one that the caller `may_see`.
+    pub fn duplicate_warning(
+        &self,
+        name: &DeploymentName,
+        may_see: impl Fn(&DeploymentName) -> bool,
+    ) -> Option<String> {
+        let state = self.ctx.control.state();
+        let created_ms = state.deployments.get(name)?.created_ms;
+        if self.ctx.now_ms() - created_ms > MENTIONED_MS {
+            return None;
+        }
+
+        let is_earlier = |other: &&DeploymentName| state.deployments[*other].created_ms < created_ms;
+        let earlier = others_with(&state, name, source_id(&state, name)?)
+            .filter(is_earlier)
+            .find(|other| may_see(other))?;
+        Some(format!(
+            "its source already has a backup, named {earlier}; if you want only that one, run `headwater deployment remove {name}`"
+        ))
     }
 
-    let is_earlier = |other: &&DeploymentName| state.deployments[*other].created_ms < created_ms;
-    let earlier = others_with(state, name, source_id(state, name)?).find(is_earlier)?;
-    Some(format!(
-        "its source already has a backup, named {earlier}; if you want only that one, run `headwater deployment remove {name}`"
-    ))
-}
-
-impl Deployments {
     /// The deployments other than `name` that back up the source at `uri`, as far as an agent can tell.
     pub async fn duplicates(&self, name: &DeploymentName, uri: &str) -> Result<BTreeSet<DeploymentName>, RequestError> {
         let uri = self.checked_uri(uri)?;

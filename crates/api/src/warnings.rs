@@ -44,7 +44,6 @@ pub(crate) fn of_deployment(
     unmatched
         .chain(present_sets.iter().copied().filter_map(unreadable_warning))
         .chain(written_after_promotion(state, name, sets, now_ms))
-        .chain(crate::duplicates::warning(state, name, now_ms))
         .collect()
 }
 

@@ -55,6 +55,11 @@ async fn status(request: Authorized) -> Answer<Status> {
     status.deployments.retain(|deployment| caller.covers(&deployment.name));
     status.alerts.retain(|text| caller.covers_subject(text));
     status.open_alerts.retain(|alert| caller.covers_subject(&alert.subject));
+    for deployment in &mut status.deployments {
+        deployment
+            .warnings
+            .extend(super::deployments::duplicate_warning(&request, &deployment.name));
+    }
 
     // All deployments share the stores, so a key for only some of them learns nothing about those.
     if !caller.scope.is_empty() {

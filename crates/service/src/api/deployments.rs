@@ -1,6 +1,6 @@
 //! Deployments, and the points in time that each can be restored to.
 
-use headwater_model::NamespaceFilter;
+use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, DeploymentView, Duplicates, DuplicatesRequest, OplogAmount, Rewrapped, SourceChanged,
     Timeline,
@@ -44,15 +44,25 @@ async fn add_deployment(request: Authorized, deployment: AddDeployment) -> Answe
         ..Details::default()
     });
 
-    Ok(request
+    let mut view = request
         .api
         .deployments
         .add_deployment(deployment, &request.caller.name)
-        .await?)
+        .await?;
+    view.warnings.extend(duplicate_warning(&request, &view.name));
+    Ok(view)
 }
 
 async fn deployment(request: Authorized) -> Answer<DeploymentView> {
-    Ok(request.api.deployments.deployment(&request.deployment()?).await?)
+    let mut view = request.api.deployments.deployment(&request.deployment()?).await?;
+    view.warnings.extend(duplicate_warning(&request, &view.name));
+    Ok(view)
+}
+
+/// This warning is not among the others, since it names another deployment, which the caller's key may not cover.
+pub(super) fn duplicate_warning(request: &Authorized, name: &DeploymentName) -> Option<String> {
+    let is_covered = |other: &DeploymentName| request.caller.covers(other);
+    request.api.deployments.duplicate_warning(name, is_covered)
 }
 
 async fn remove_deployment(request: Authorized) -> Answer<Accepted> {
