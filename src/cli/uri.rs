@@ -72,13 +72,18 @@ impl Source {
         // The variables' login belongs to the variable's source, so it yields to the login of another connection string.
         let is_user_from_environment = self.user.is_some() && typed::variable("HEADWATER_SOURCE_USER") == self.user;
         let has_own_login = (self.uri_file.is_some() || !is_from_environment) && headwater_mongo::has_login(&uri);
-        let uses_variables = !(has_own_login && is_user_from_environment);
+        let mut given_user = self.user.clone();
+        let mut given_password = secret_in_variable("HEADWATER_SOURCE_PASSWORD");
+        if has_own_login && is_user_from_environment {
+            given_user = None;
+            given_password = None;
+        }
 
         let user = self.user_file.as_deref().map(secret_in_file).transpose()?;
         // A Compose file cannot leave a variable out, only empty.
-        let user = user.or(self.user.clone().filter(|user| uses_variables && !user.is_empty()));
+        let user = user.or(given_user.filter(|user| !user.is_empty()));
         let password = self.password_file.as_deref().map(secret_in_file).transpose()?;
-        let password = password.or(secret_in_variable("HEADWATER_SOURCE_PASSWORD").filter(|_| uses_variables));
+        let password = password.or(given_password);
         let uri = headwater_mongo::with_login(&uri, user.as_deref(), password.as_deref())
             .map_err(|error| CommandError::new(Exit::Usage, format!("cannot add the login: {error}")))?;
         NAMES.with_password(uri)

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 85] = [
+pub const ROUTES: [(&str, &str, &str); 87] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -64,6 +64,8 @@ pub const ROUTES: [(&str, &str, &str); 85] = [
     ("GET /api/v1/access/caller", "", "Caller"),
     ("POST /api/v1/restores/{id}/resume", "", "Restore"),
     ("POST /api/v1/restores/{id}/verification", "ReadBackReport", "Restore"),
+    ("POST /api/v1/deployments/{name}/drills", "DrillReport", "DrillStatus"),
+    ("POST /api/v1/deployments/{name}/duplicates", "DuplicatesRequest", "Duplicates"),
     ("POST /api/v1/deployments/{name}/source", "ChangeSource", "SourceChanged"),
     ("GET /api/v1/deployments/{name}/holds", "", "Holds"),
     ("POST /api/v1/deployments/{name}/holds", "HoldRequest", "Holds"),

@@ -28,10 +28,20 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not answer. Run `headwater doctor`."}
       - alert: HeadwaterAlertOpen
-        expr: "max by (job, kind) (headwater_alerts{kind!~'loss|damage|agent_down|oplog_behind|stopped'}) > 0"
+        expr: "max by (job, kind) (headwater_alerts{kind!~'loss|damage|agent_down|oplog_behind|stopped|drill_failed'}) > 0"
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "An alert of the kind {{ $labels.kind }} is open. Run `headwater alerts list`."}
+      - alert: HeadwaterDrillFailed
+        expr: "min by (job, deployment) (headwater_last_drill_passed) == 0"
+        for: 0m
+        labels: {severity: warning}
+        annotations: {summary: "The last drill of {{ $labels.deployment }} has failed. Run `headwater alerts list`."}
+      - alert: HeadwaterDrillOld
+        expr: "time() - max by (job, deployment) (headwater_last_drill_timestamp_seconds) > 9 * 86400"
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "No drill of {{ $labels.deployment }} has ended for nine days. Check its timer or CronJob."}
       - alert: HeadwaterDiskFillsUp
         expr: "predict_linear(headwater_directory_free_bytes[6h], 86400) < 0 and headwater_directory_free_bytes < headwater_directory_bytes / 4"
         for: 30m

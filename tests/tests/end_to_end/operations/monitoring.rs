@@ -23,8 +23,21 @@ async fn a_daemon_has_the_listed_metrics_and_measures_steps_and_requests() -> Re
     let env = TestEnvironment::new().await?;
     let copies = format!("[{{name: vault, uri: 'file:{}'}}]", env.new_folder("vault")?.display());
     let mut headwater = with_master_keys(&env)?.with_env("HEADWATER_STORE_COPIES", &copies);
-    let _source = back_up(&env, &mut headwater).await?;
+    let source = back_up(&env, &mut headwater).await?;
+    let target = env.mongod(crate::setup::case::server(source.release()).mongod).await?;
     headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+    let of_drill = [
+        "--at",
+        "latest",
+        "--to-uri",
+        &target.uri(),
+        "--verify",
+        "--drill",
+        "--yes",
+    ];
+    headwater
+        .json(&[&["restore", "default"], &of_drill[..]].concat())
+        .await?;
     // Instants exist only after what they are about, such as a replay check. follow/operating.rs has a follower.
     for metric in metrics(&workspace())?
         .iter()

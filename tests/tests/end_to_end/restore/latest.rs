@@ -87,7 +87,7 @@ async fn latest_of_a_cluster_has_the_write_before_its_command() -> Result<()> {
             .await?;
         if counted["count"] != id + 1 {
             late += 1;
-            let says_so = counted.to_string().contains("may lack later writes");
+            let says_so = counted.to_string().contains("later writes may be missing");
             ensure!(says_so && may_have_given_up(began) && late == 1, "{counted:#}");
         }
     }
@@ -115,7 +115,7 @@ async fn without_an_agent_a_snapshot_fails_or_says_how_old_it_is() -> Result<()>
         ],
         &["query", "default", "shop.orders", "--at", "latest"],
     ] {
-        says(&case.headwater.run(command).await?, 0, &["ago", "no agent"])?;
+        says(&case.headwater.run(command).await?, 0, &[" s old", "no agent"])?;
     }
     Ok(())
 }
@@ -127,7 +127,7 @@ async fn latest_is_restored_when_the_source_is_gone_and_says_how_old_it_is() -> 
     case.protect().await?;
     case.source.member_mut(0).kill()?;
     let ended = case.restore_at("latest", &["--to-dir", &case.path("dump")?]).await?;
-    ensure!(ended.code == 0 && ended.stdout.contains(" ago"), "{ended:?}");
+    ensure!(ended.code == 0 && ended.stdout.contains(" s old"), "{ended:?}");
     let ended = case
         .restore_at("latest", &["--to-dir", &case.path("dump")?, "--output", "json"])
         .await?;

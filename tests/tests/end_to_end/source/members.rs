@@ -107,7 +107,7 @@ async fn the_lag_of_a_hidden_member_counts_from_the_primary() -> Result<()> {
     ensure!(lag >= Some(10) && status["state"] != "no_majority", "{status:#}");
     let plan = case.restore_at("latest", &["--to-archive", "-", "--dry-run"]).await?;
     // The daemon knows that address from `only_secondary` in the agent's reports.
-    says(&plan, 0, &[" ago", &member.address()])
+    says(&plan, 0, &[" s old", &member.address()])
 }
 
 #[tokio::test(flavor = "multi_thread")]
