@@ -198,7 +198,9 @@ impl Kit {
             .map(|(file, _)| format!("If the store is lost too, {file} takes the place of {SETTINGS}.\n\n"));
         format!(
             "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe place, apart from the store.\n\n\
-             To get the data back, restore it. This needs no daemon, and only reads the store:\n\n  \
+             If the lost machine ran MongoDB and a quickstart, with systemd or Compose, follow the steps that\n\
+             `headwater explain runbook lost-server` prints. The name of the backup is {name}.\n\n\
+             Otherwise, get the data back by a restore. This needs no daemon, and only reads the store:\n\n  \
              headwater restore {name} --config {SETTINGS} --at latest --with-users --to-uri mongodb://HOST\n\n\
              If data was lost at the source, choose a point in time before that for --at. This lists them:\n\n  \
              headwater timeline --config {SETTINGS}\n\n\
@@ -212,9 +214,6 @@ impl Kit {
              headwater agent --key-file node/agent.key\n\n\
              The store keeps no passwords, so enter the connection string of each source again, in a third terminal:\n\n  \
              headwater deployment add {name} --key-file node/admin.key --uri URI\n\n\
-             If the lost machine ran MongoDB and a quickstart as a service, this prints all steps for systemd and\n\
-             for Compose instead:\n\n  \
-             headwater explain runbook lost-server\n\n\
              {second}Not in this kit:\n- {missing}\n",
             name = match deployments {
                 [only] => only.as_str(),

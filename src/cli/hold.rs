@@ -13,7 +13,7 @@ use crate::cli::complete;
 use crate::cli::restore::point_in_time;
 use crate::cli::{follower, typed_time};
 use crate::confirm;
-use crate::output::{Format, advice, counted, table, warning};
+use crate::output::{Format, advice, counted, remark, table, warning};
 use crate::restore_point;
 
 /// Keep the state before a loss until it is released.
@@ -110,7 +110,9 @@ impl Hold {
                     follower::announce(client, &name, follower::PASSES_LOSS).await;
                 }
                 confirm::on_terminal(&about, name.as_str(), yes)?;
-                client.delete_and_read(&format!("{}/{number}", route(&name))).await?
+                let left = client.delete_and_read(&format!("{}/{number}", route(&name))).await?;
+                remark(&format!("Hold {number} of {name} is released."));
+                left
             }
             Hold::Expect {
                 name, patterns, yes, ..

@@ -196,12 +196,12 @@ impl Quickstart {
                 "  first restorable point {first}, after {} s",
                 began.elapsed().as_secs()
             );
+            errln!(
+                "\nsave the recovery kit, which opens the backup, and keep it away from this machine:\n  {}",
+                self.setup.kit_command(&settings.store, &typed::variable)
+            );
+            errln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
         }
-        errln!(
-            "\nsave the recovery kit, which opens the backup, and keep it away from this machine:\n  {}",
-            self.setup.kit_command(&settings.store, &typed::variable)
-        );
-        errln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
         errln!("\nCtrl-C stops; the same command continues where it stopped.");
         if format == Format::Json {
             crate::unattended::print_json(set);

@@ -203,7 +203,10 @@ struct Decision {
 
 impl SourceChange<'_> {
     fn rejection(&self, reason: &str) -> RequestError {
-        let message = format!("{reason}. Nothing was changed: {} is backed up as before", self.name);
+        let message = format!(
+            "{reason}. Nothing was changed: {} keeps its connection string",
+            self.name
+        );
         RequestError::new(RequestErrorKind::Conflict, message)
     }
 

@@ -298,7 +298,7 @@ fn next_steps(daemon: &str, settings: &Settings, report: &Report) -> String {
             deployment.name
         );
     }
-    out
+    out + "\nIf a quickstart made these backups, start only that, with this directory. It replaces all these commands."
 }
 
 #[cfg(test)]
