@@ -14,7 +14,6 @@ use crate::setup::case::{Case, count, fill, says, server};
 use crate::setup::shop;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_target_whose_point_in_time_is_gone_reloads_only_what_differs() -> Result<()> {
     let mut pair = Pair::new().await?;
     fill(pair.case.source.client(), "products", 0..50).await?;
@@ -44,7 +43,6 @@ async fn a_target_whose_point_in_time_is_gone_reloads_only_what_differs() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_copy_of_the_store_that_ends_before_the_target_promotes_it() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.follow("").await?;
@@ -72,7 +70,6 @@ async fn a_copy_of_the_store_that_ends_before_the_target_promotes_it() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_collection_that_leaves_the_filter_stays_also_through_a_resync() -> Result<()> {
     let mut pair = Pair::new().await?;
     fill(pair.case.source.client(), "logs", 0..50).await?;
@@ -118,7 +115,6 @@ pub(super) async fn damaged_after_the_load(options: &str) -> Result<Pair> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_lost_range_stops_the_follower_and_deletes_nothing() -> Result<()> {
     // With a filter, the follower reads every changed document from the store.
     let pair = damaged_after_the_load("--filter {_id:{$gte:0}}").await?;

@@ -26,7 +26,6 @@ async fn masked_pair() -> Result<Pair> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_step_that_cannot_be_finished_is_taken_back_without_a_reload() -> Result<()> {
     let mut pair = masked_pair().await?;
     let before = pair.catch_up().await?;

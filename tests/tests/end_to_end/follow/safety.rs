@@ -63,7 +63,6 @@ async fn a_standby_outlives_a_wiped_source_and_is_promoted_without_a_daemon() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_paused_follower_raises_an_alert_until_a_user_accepts_the_loss() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.follow("").await?;
@@ -79,7 +78,6 @@ async fn a_paused_follower_raises_an_alert_until_a_user_accepts_the_loss() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_former_owner_that_wakes_up_within_a_step_writes_nothing() -> Result<()> {
     let mut pair = Pair::new().await?;
     let store = pair.store().await?;
@@ -115,7 +113,6 @@ async fn a_former_owner_that_wakes_up_within_a_step_writes_nothing() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn what_takes_no_transaction_stops_with_the_mark_too() -> Result<()> {
     let mut pair = Pair::new().await?;
     let target = pair.target.client().clone();
@@ -154,7 +151,6 @@ async fn what_takes_no_transaction_stops_with_the_mark_too() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn collections_of_others_are_neither_written_nor_dropped() -> Result<()> {
     let mut pair = Pair::new().await?;
     let target = pair.target.client().clone();
@@ -194,7 +190,6 @@ async fn collections_of_others_are_neither_written_nor_dropped() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_target_that_has_become_a_source_is_rejected_after_the_reconnection() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.follow("").await?;
@@ -300,7 +295,6 @@ async fn a_target_that_hangs_raises_an_alert() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_follower_that_has_passed_a_gradual_loss_stops_and_goes_back() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.follow("").await?;
@@ -318,7 +312,6 @@ async fn a_follower_that_has_passed_a_gradual_loss_stops_and_goes_back() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn an_empty_server_that_replaces_the_source_is_not_followed() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.case.env.expect_error("does not continue where the backup ended");
@@ -338,7 +331,6 @@ async fn an_empty_server_that_replaces_the_source_is_not_followed() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn what_cannot_be_followed_is_rejected_before_any_write() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.write([
@@ -370,7 +362,6 @@ async fn what_cannot_be_followed_is_rejected_before_any_write() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn an_owner_that_freezes_while_it_checks_the_mark_checks_it_again() -> Result<()> {
     let mut pair = Pair::new().await?;
     let target = pair.target.client().clone();

@@ -147,7 +147,6 @@ async fn sum_at_the_mark(target: &Client) -> Result<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn half_a_step_is_hidden_at_the_mark_and_repeated_after_a_crash() -> Result<()> {
     let mut pair = Pair::new().await?;
     let source = pair.case.source.client().clone();
@@ -195,7 +194,6 @@ async fn half_a_step_is_hidden_at_the_mark_and_repeated_after_a_crash() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_promotion_is_repeated_after_a_crash_and_after_a_difference() -> Result<()> {
     let mut pair = Pair::new().await?;
     pair.write(collections_of_every_kind()).await?;
@@ -220,7 +218,6 @@ async fn a_promotion_is_repeated_after_a_crash_and_after_a_difference() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "the gate has the tests that guard data"]
 async fn a_selection_with_renames_and_rules_equals_its_fresh_restore() -> Result<()> {
     const SECRET: &str = "f3a91c07d25e48b6a0c4e7192b8d6f35";
     let mut pair = Pair::new().await?;
