@@ -15,7 +15,7 @@ permissions:
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    # Twice the gate's budget on two cores.
+    # The gate must stay under 70 minutes on two cores.
     timeout-minutes: 90
     container:
       # Ubuntu has Chromium only as a snap. An init process reaps the servers that tests kill.
@@ -30,4 +30,5 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           packages: procps python3-pip zstd
+          cache: "true"
       - run: .ci/run

@@ -8,8 +8,36 @@ on:
 permissions:
   contents: read
 
+env:
+  CARGO_INCREMENTAL: "0"
+
 jobs:
+  # The parts share this build.
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          packages: python3-pip zstd
+          cache: "true"
+      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --tier matrix --no-run
+      # An artifact would lose the times and modes of single files.
+      - run: tar --create --zstd --format=posix --file /tmp/build.tar.zst target
+      - uses: actions/upload-artifact@v4
+        with:
+          name: build
+          path: /tmp/build.tar.zst
+          compression-level: 0
+          retention-days: 1
+
   nightly:
+    needs: build
     strategy:
       fail-fast: false
       matrix:
@@ -50,9 +78,22 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           packages: chromium fish iproute2 procps python3-pip zsh zstd
+      - uses: actions/download-artifact@v4
+        with:
+          name: build
+          path: /tmp
+      # Cargo compiles again whatever is newer than the build, as a fresh checkout is.
+      - run: |
+          tar --extract --file /tmp/build.tar.zst && rm /tmp/build.tar.zst
+          find . \( -name target -o -name .git \) -prune -o -exec touch --no-dereference --date=@0 {} +
       - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --matrix ${{ matrix.part }}
-        env:
-          CARGO_INCREMENTAL: "0"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: record-${{ matrix.part }}
+          path: |
+            tests/matrix/${{ matrix.part }}.txt
+            target/matrix/${{ matrix.part }}.log
 
   # An advisory can appear on any day, so it does not fail the gate of an unrelated change.
   deny:

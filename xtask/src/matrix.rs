@@ -2,7 +2,9 @@
 //!
 //! Each part should take less than an hour on two cores, from nothing. Split one that outgrows that.
 
-use anyhow::{Result, ensure};
+mod record;
+
+use anyhow::{Context, Result, ensure};
 use xtask::builds;
 
 use crate::chores::{build, built};
@@ -55,35 +57,35 @@ pub fn names() -> [&'static str; PARTS.len()] {
     PARTS.map(|(name, _)| name)
 }
 
-/// Runs these parts, or all. A failure of one does not hide the results of the others, since a run takes long.
-#[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
+/// Runs these parts, or all, and records their results. A failure of one does not hide those of the others, since a run takes long.
 pub fn run(wanted: &[String]) -> Result<()> {
-    let (mut report, mut failed) = (String::new(), Vec::new());
-    for (place, (name, work)) in PARTS.into_iter().enumerate() {
-        if !wanted.is_empty() && !wanted.iter().any(|wanted| wanted == name) {
-            continue;
+    let is_wanted = |name: &&str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
+    let mut failed = Vec::new();
+    for name in names().into_iter().filter(is_wanted) {
+        if !record::run_and_record(name)? {
+            failed.push(name);
         }
-        let began = std::time::Instant::now();
-        let outcome = match work {
-            Work::Ignored(own) => ignored(own, &PARTS[..place]),
-            Work::Other(run) => run(),
-        };
-        let verdict = outcome.map_or_else(
-            |error| {
-                failed.push(name);
-                format!("{error:#}")
-            },
-            |()| "passed".to_owned(),
-        );
-        report += &format!("{name}, {} s: {verdict}\n", began.elapsed().as_secs());
     }
-    eprint!("{report}");
+
+    eprint!("{}", record::summary(&names()));
     ensure!(
         failed.is_empty(),
         "to repeat what failed: cargo xtask test --matrix {}",
         failed.join(" ")
     );
     Ok(())
+}
+
+/// Does the work of one part, in the process whose output [`run`] keeps.
+pub fn run_part(name: &str) -> Result<()> {
+    let place = names()
+        .iter()
+        .position(|known| *known == name)
+        .context("no such part")?;
+    match PARTS[place].1 {
+        Work::Ignored(own) => ignored(own, &PARTS[..place]),
+        Work::Other(run) => run(),
+    }
 }
 
 fn ignored(own: &str, earlier: &[(&str, Work)]) -> Result<()> {

@@ -4,6 +4,9 @@ inputs:
   packages:
     description: Debian packages that the job needs.
     required: true
+  cache:
+    description: Whether compiled dependencies and installed servers are kept between runs.
+    default: "false"
 runs:
   using: composite
   steps:
@@ -21,3 +24,8 @@ runs:
         apt-get update --quiet
         xargs apt-get install --yes --quiet --no-install-recommends <<< "$PACKAGES"
         rustup toolchain install
+    # It keeps the compiled dependencies, and never the crates of the workspace.
+    - uses: Swatinem/rust-cache@v2
+      if: inputs.cache == 'true'
+      with:
+        cache-directories: ~/.cache/headwater/programs
