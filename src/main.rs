@@ -10,6 +10,7 @@ mod diagnosis;
 mod keys;
 mod local;
 mod logging;
+mod low_limits;
 mod master_keys;
 mod node;
 mod output;
@@ -27,5 +28,6 @@ mod unattended;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    low_limits::apply();
     cli::main()
 }

@@ -65,6 +65,7 @@ pub mod store;
 pub mod store_drill;
 pub mod target;
 pub mod task_faults;
+mod thresholds;
 pub mod time;
 pub mod trace;
 pub mod trash;

@@ -23,7 +23,7 @@ use crate::world::World;
 use crate::{
     alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover, follow,
     lasting, many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill,
-    task_faults, time, trace, trash, user_actions,
+    task_faults, thresholds, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -212,6 +212,10 @@ fn here(seed: u64, options: Options) -> Outcome {
 
 async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     time::begin();
+    // Scripted scenarios count on the usual values.
+    if options.drill.is_none() && options.mode == Mode::Swarm {
+        thresholds::lower(seed);
+    }
     let mut draw = Draw::of(seed, options.mode);
     match options.drill {
         Some(Drill::Ransom) => drill::adapt(&mut draw),

@@ -90,8 +90,13 @@ fn with_drills(seeds: std::ops::Range<u64>) -> Vec<Outcome> {
 }
 
 #[test]
+fn one_seed_with_every_fault_passes() {
+    none_failed(&all([EVERY_CHANGE.start], SWARM));
+}
+
+#[test]
 fn no_seed_fails() {
-    none_failed(&with_drills(EVERY_CHANGE));
+    none_failed(&with_drills(EVERY_CHANGE.start + 1..EVERY_CHANGE.end));
 }
 
 #[test]
@@ -107,7 +112,9 @@ fn the_standard_seeds_pass_and_reach_every_fault_and_rare_branch() {
     }
     let missing: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(*mark)).collect();
     assert!(missing.is_empty(), "never reached: {missing:?}");
-    let unlisted: Vec<_> = marks.keys().filter(|mark| !MARKS.contains(mark)).collect();
+    // The end-to-end test of thresholds must cross those that are not listed.
+    let is_known = |mark: &&str| MARKS.contains(mark) || mark.starts_with("threshold: ");
+    let unlisted: Vec<_> = marks.keys().filter(|mark| !is_known(mark)).collect();
     assert!(unlisted.is_empty(), "not in the list of marks: {unlisted:?}");
 }
 

@@ -134,7 +134,7 @@ pub(crate) fn record_damage(
 
     // Beyond the limit, all further objects share the one record `MORE_OBJECTS`.
     let known = &mut state.integrity.get_or_default(set).damage;
-    let is_beyond_limit = !known.contains_key(object) && known.len() + 1 >= limits::DAMAGE_KEPT_PER_SET;
+    let is_beyond_limit = !known.contains_key(object) && limits::DAMAGE_KEPT_PER_SET.is_reached_by(known.len() + 1);
     let object = if is_beyond_limit { MORE_OBJECTS } else { object };
 
     if let Some(before) = known.get(object) {

@@ -32,7 +32,7 @@ pub(crate) fn keep(state: &mut State, set: &ReplicaSetId, epoch: Epoch, name: &s
 /// Beyond the limit, removes the image whose neighbours are closest, so that the others stay evenly spread.
 fn thin_out(images: &mut Vec<ImageRef>) {
     let gap = |n: &usize| images[n + 1].at.ts.seconds().abs_diff(images[n - 1].at.ts.seconds());
-    if images.len() > limits::WINDOW_IMAGES_MAX
+    if limits::WINDOW_IMAGES_MAX.is_exceeded_by(images.len())
         && let Some(closest) = (1..images.len() - 1).min_by_key(gap)
     {
         images.remove(closest);

@@ -103,7 +103,7 @@ fn a_record_that_has_overflowed_covers_every_object() {
     assert!(state.integrity[&set()].covers("a"));
     assert!(!state.integrity[&set()].covers("b"));
 
-    for n in 0..limits::DAMAGE_KEPT_PER_SET {
+    for n in 0..limits::DAMAGE_KEPT_PER_SET.get() {
         done(&mut state, &report_damage(&format!("pack {n}")));
     }
     assert!(state.integrity[&set()].covers("b"));
@@ -112,11 +112,11 @@ fn a_record_that_has_overflowed_covers_every_object() {
 #[test]
 fn what_is_damaged_beyond_the_bound_is_known_together_and_no_snapshot_of_it_is_forgotten() {
     let mut state = routine();
-    for n in 0..limits::DAMAGE_KEPT_PER_SET + 5 {
+    for n in 0..limits::DAMAGE_KEPT_PER_SET.get() + 5 {
         done(&mut state, &report_damage(&format!("pack {n}")));
     }
     let known = &state.integrity_of(&set()).unwrap().damage;
-    assert_eq!(known.len(), limits::DAMAGE_KEPT_PER_SET);
+    assert_eq!(known.len(), limits::DAMAGE_KEPT_PER_SET.get());
     let of_one = known["pack 0"].blocks;
     assert_eq!(known["more objects"].blocks, 6 * of_one);
     assert_eq!(known["more objects"].snapshots, known["pack 0"].snapshots);

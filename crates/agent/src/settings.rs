@@ -40,6 +40,8 @@ pub struct AgentSettings {
     pub split_over_bytes: u64,
     /// The most parts of one collection.
     pub split_max_parts: u32,
+    /// A quick scan is not given up before this time. Its first seconds are slow, since connections are opened and caches are cold.
+    pub quick_scan_warm_up: Duration,
     /// From so many collections on, small ones are sent in common slices, and indexes are listed from the catalog. Finding
     /// the small ones reads the start of large ones twice.
     pub many_collections: usize,
@@ -73,6 +75,7 @@ impl AgentSettings {
             slice_bytes: limits::SYNC_SLICE_TARGET_BYTES,
             split_over_bytes: 1024 * MIB as u64,
             split_max_parts: 16,
+            quick_scan_warm_up: Duration::from_secs(10),
             many_collections: 32,
             request_timeout: Duration::from_secs(60),
             source_timeout: Duration::from_secs(120),

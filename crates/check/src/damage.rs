@@ -268,7 +268,7 @@ async fn find_affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -
         match survey.image(&image).await? {
             loss if loss.is_nothing() => continue,
             ImageLoss::Ranges(ranges) => affected.ranges = LostRange::joined([affected.ranges, ranges].concat()),
-            ImageLoss::Everything if affected.unreadable.len() < limits::DAMAGE_KEPT_PER_SET => {
+            ImageLoss::Everything if affected.unreadable.len() < limits::DAMAGE_KEPT_PER_SET.get() => {
                 _ = affected.unreadable.insert(name)
             }
             ImageLoss::Everything => {}

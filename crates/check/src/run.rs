@@ -171,7 +171,7 @@ impl Run {
     /// After a check of all data, clears the damage of every object in which it found none.
     async fn clear_repaired(&mut self) -> Result<(), WorkError> {
         // With this many damaged objects, some are not recorded by name.
-        let too_many = self.cursor.found.len() >= limits::DAMAGE_KEPT_PER_SET;
+        let too_many = self.cursor.found.len() >= limits::DAMAGE_KEPT_PER_SET.get();
         if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many || !self.cursor.packs_done {
             return Ok(());
         }

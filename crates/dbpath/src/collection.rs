@@ -139,7 +139,7 @@ impl<'a> Collection<'a> {
             }
 
             let sort_memory: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
-            if sort_memory > limits::DBPATH_SORT_BYTES {
+            if limits::DBPATH_SORT_BYTES.is_exceeded_by(sort_memory) {
                 let indexes = self.indexes.par_iter_mut().filter_map(|index| index.as_mut().ok());
                 indexes.try_for_each(|index| index.sorter.spill(self.context.claim.path()))?;
             }

@@ -129,8 +129,8 @@ impl Batcher {
 
         self.frame.extend_from_slice(document);
         self.documents += 1;
-        let is_full =
-            self.frame.len() >= limits::DBPATH_BATCH_BYTES || self.documents == limits::DBPATH_BATCH_DOCUMENTS;
+        let is_full = self.frame.len() >= limits::DBPATH_BATCH_BYTES
+            || limits::DBPATH_BATCH_DOCUMENTS.is_reached_by(self.documents as usize);
         if is_full { self.take() } else { None }
     }
 

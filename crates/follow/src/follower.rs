@@ -370,7 +370,7 @@ impl Follower {
             .values()
             .map(|member| member.data.head().memtable_bytes())
             .sum();
-        let is_full = bytes >= steps::CHANGES_BYTES || self.unflushed_steps >= steps::STEPS_IN_MEMORY;
+        let is_full = steps::CHANGES_BYTES.is_reached_by(bytes) || self.unflushed_steps >= steps::STEPS_IN_MEMORY;
 
         if (is_full || points.has_expired_image(point)) && points.has_newer_image(point).await {
             self.point = None;

@@ -114,7 +114,7 @@ impl Points<'_> {
     /// `until` for all, and the next round advances the others again from `from`. A member whose oplog does not lead there
     /// is not advanced.
     async fn advance_members(&self, from: &Point, goal: Ts) -> Result<(Ts, Members), FollowError> {
-        let budget = (steps::CHANGES_BYTES / from.members.len().max(1)).max(steps::CHANGES_OF_MEMBER_MIN_BYTES);
+        let budget = steps::CHANGES_BYTES.get() / from.members.len().clamp(1, steps::SHARES_MAX);
         let mut until = goal;
         let mut members = Members::new();
         loop {

@@ -38,9 +38,6 @@ use crate::stack;
 use crate::tree::{self, Cursor, Expected, Position, Root, TreeWriter};
 use crate::yield_budget::YieldBudget;
 
-/// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
-const OVERLAPPING_RUNS_MAX: usize = 8;
-
 /// A range of keys. The default has all keys.
 #[derive(Clone, Debug, Default)]
 pub struct KeyRange {
@@ -181,13 +178,15 @@ impl Builder {
     pub async fn ranges(&self, runs: &[SortedRun]) -> Result<Vec<KeyRange>, HeadError> {
         let interleaved = group_overlapping(runs.to_vec())
             .into_iter()
-            .filter(|group| group.len() > OVERLAPPING_RUNS_MAX);
+            .filter(|group| group.len() > limits::OVERLAPPING_RUNS_MAX.get());
 
         // Runs of random ids each span all keys, but those of a writer that lags overlap only their neighbours. So the
         // distribution of the keys is sampled from many runs.
         let mut roots = Vec::from_iter(interleaved.flatten());
         roots.sort_by(|a, b| a.last.cmp(&b.last));
-        let sample = roots.iter().step_by(roots.len().div_ceil(limits::MERGE_FAN_IN).max(1));
+        let sample = roots
+            .iter()
+            .step_by(roots.len().div_ceil(limits::MERGE_FAN_IN.get()).max(1));
         let mut subtrees = try_join_all(sample.map(|root| self.children(root))).await?.concat();
         subtrees.sort();
 
@@ -290,7 +289,7 @@ impl Builder {
         yield_budget: &mut YieldBudget,
     ) -> Result<(), HeadError> {
         let from = range.start.as_ref();
-        if runs.len() > OVERLAPPING_RUNS_MAX {
+        if limits::OVERLAPPING_RUNS_MAX.is_exceeded_by(runs.len()) {
             let cursors = tree::cursors(&self.blocks, runs.iter(), from, Expected::Interleaved);
             return interleave::merge(cursors, range, writer).await;
         }
@@ -327,11 +326,12 @@ impl Builder {
 /// The indexes of the runs to merge next, if those before `at` were merged in this pass. A merge writes its runs again, so this
 /// takes only as many as are needed for the rest to fit into one final merge.
 fn next_merge(runs: usize, at: usize) -> Option<std::ops::Range<usize>> {
-    if runs <= limits::MERGE_FAN_IN {
+    if !limits::MERGE_FAN_IN.is_exceeded_by(runs) {
         return None;
     }
 
-    let count = (runs - limits::MERGE_FAN_IN + 1).min(limits::MERGE_FAN_IN);
+    let fan_in = limits::MERGE_FAN_IN.get();
+    let count = (runs - fan_in + 1).min(fan_in);
     let start = if at + 1 < runs { at } else { 0 };
     Some(start..runs.min(start + count))
 }

@@ -281,7 +281,7 @@ impl CompactionJob {
 
     /// Whether the stack has more layers than its limit allows.
     pub fn must_shrink(&self) -> bool {
-        self.layers.len() > limits::STACK_MAX_LAYERS
+        limits::STACK_MAX_LAYERS.is_exceeded_by(self.layers.len())
     }
 }
 
@@ -329,7 +329,7 @@ mod tests {
             };
             job.rewrite_budget() == Some(u64::MAX)
         };
-        let high = limits::STACK_MAX_LAYERS + 1;
+        let high = limits::STACK_MAX_LAYERS.get() + 1;
 
         assert!(is_forced(high, 2, 0));
         assert!(!is_forced(high - 1, 2, 0));

@@ -105,7 +105,8 @@ impl Table {
 
                 let weight = newer.weight();
                 self.bytes += memory(vacant.key().bytes(), weight);
-                self.oversized |= weight >= limits::PENDING_CHANGES_MAX_BYTES && matches!(newer, Record::Changes(_));
+                self.oversized |=
+                    matches!(newer, Record::Changes(_)) && limits::PENDING_CHANGES_MAX_BYTES.is_reached_by(weight);
                 vacant.insert(Slot { record: newer, weight });
             }
             Entry::Occupied(mut occupied) => {
@@ -121,7 +122,7 @@ impl Table {
                     slot.record.weight()
                 };
                 self.bytes = self.bytes + weight - slot.weight;
-                self.oversized |= both_changes && weight >= limits::PENDING_CHANGES_MAX_BYTES;
+                self.oversized |= both_changes && limits::PENDING_CHANGES_MAX_BYTES.is_reached_by(weight);
                 slot.weight = weight;
             }
         }

@@ -11,7 +11,8 @@ pub(crate) fn due_from(sizes: &[u64], fixed: usize) -> Option<usize> {
     let starts = fixed.max(1)..(sizes.len() + 1).saturating_sub(TIER_LAYERS);
     let is_outgrown = |at: usize| sizes[at + 1..].iter().sum::<u64>() >= (TIER_LAYERS as u64 - 1) * sizes[at];
     // If each layer is much smaller than the one below, none is ever outgrown, so the height has a limit too.
-    let is_too_high = |at: usize| sizes.len() > STACK_MAX_LAYERS && at + TIER_LAYERS >= STACK_MAX_LAYERS;
+    let is_too_high =
+        |at: usize| STACK_MAX_LAYERS.is_exceeded_by(sizes.len()) && at + TIER_LAYERS >= STACK_MAX_LAYERS.get();
     starts.into_iter().find(|at| is_outgrown(*at) || is_too_high(*at))
 }
 
@@ -52,7 +53,7 @@ mod tests {
                     stack.push(merged);
                     rewritten += merged;
                 }
-                prop_assert!(stack.len() <= STACK_MAX_LAYERS);
+                prop_assert!(stack.len() <= STACK_MAX_LAYERS.get());
             }
             prop_assert!(rewritten <= 8 * flushed, "{rewritten} for {flushed}");
         }

@@ -44,7 +44,7 @@ pub(crate) async fn survey(
                 Position::Record(_) => below.skip(),
                 Position::Subtree { entry, .. } if entry.last < key => below.skip(),
                 Position::Subtree { level: 0, entry } => {
-                    if touched.leaves.len() < limits::READ_AHEAD_LISTED_MAX {
+                    if !limits::READ_AHEAD_LISTED_MAX.is_reached_by(touched.leaves.len()) {
                         touched.leaves.push_back((entry.id, entry.bytes));
                     }
                     touched.bytes += entry.bytes;

@@ -1,7 +1,7 @@
 //! Every limit in one place, with the inequalities that make them safe.
 //!
 //! Limits are in bytes unless the name says otherwise. A limit that users can change is a default here, and a field of
-//! the Settings in `config`.
+//! the Settings in `config`. A limit beyond which the code takes a second path is a [`Threshold`], which tests lower.
 
 pub mod disk;
 pub mod followers;
@@ -9,6 +9,9 @@ mod inequalities;
 pub mod memory;
 pub mod requests;
 pub mod steps;
+pub mod thresholds;
+
+pub use thresholds::Threshold;
 
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;
@@ -64,6 +67,10 @@ pub const OPEN_MESSAGE_MAX_BYTES: usize = 48_000_000;
 /// The largest message before a login. A handshake has about a kilobyte.
 pub const OPEN_HANDSHAKE_MAX_BYTES: usize = 16 * 1024;
 
+/// The fewest documents for a scan without resume tokens. The tokens of fewer cost a server less than 40 ms.
+pub const QUICK_SCAN_MIN_DOCUMENTS: Threshold = Threshold::new("QUICK_SCAN_MIN_DOCUMENTS", 100_000, 20);
+/// The most small collections in a slice: about a second of work is lost if the scan is interrupted.
+pub const COLLECTIONS_PER_SLICE: Threshold = Threshold::new("COLLECTIONS_PER_SLICE", 2048, 2);
 /// A sync slice is closed once it has this much BSON…
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
 /// …and never has more than this, unless a single document is larger.
@@ -151,19 +158,21 @@ pub const READERS_KEPT: usize = 16;
 pub const TIER_LAYERS: usize = 4;
 /// The pending updates of one document from which a merge writes the document instead. Its lookup reads a leaf of each layer, so
 /// it pays only for more than a leaf.
-pub const BUSY_DOCUMENT_BYTES: usize = LEAF_MAX_BYTES;
+pub const BUSY_DOCUMENT_BYTES: Threshold = Threshold::new("BUSY_DOCUMENT_BYTES", LEAF_MAX_BYTES, 256);
 /// The most layers of a collection before it must be compacted. Tiers need 29 for a year of one flush a minute.
-pub const STACK_MAX_LAYERS: usize = 32;
+pub const STACK_MAX_LAYERS: Threshold = Threshold::new("STACK_MAX_LAYERS", 32, TIER_LAYERS + 1);
 /// Compactions of one head that run at once. While one takes hours, the second merges the layers that pile up above it, and the
 /// third those above the second.
 pub const COMPACTIONS_AT_ONCE: usize = 3;
 /// Layers in which a lookup searches at once, since each search waits for a few reads in turn.
 pub const LOOKUP_LAYERS_AT_ONCE: usize = 16;
+/// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
+pub const OVERLAPPING_RUNS_MAX: Threshold = Threshold::new("OVERLAPPING_RUNS_MAX", 8, 1);
 /// The most slices or layers that are merged at once; for each, one block or one slice is in memory.
-pub const MERGE_FAN_IN: usize = 64;
+pub const MERGE_FAN_IN: Threshold = Threshold::new("MERGE_FAN_IN", 64, 2);
 /// Pending changes of one document are one record. At this size the memtable is frozen, so that a record fits into a
 /// block.
-pub const PENDING_CHANGES_MAX_BYTES: usize = 8 * MIB;
+pub const PENDING_CHANGES_MAX_BYTES: Threshold = Threshold::new("PENDING_CHANGES_MAX_BYTES", 8 * MIB, 2 << 10);
 /// Slices of an initial sync that are sorted in memory as one run.
 pub const BUILD_RUN_SLICES: u32 = 4;
 /// Runs of an initial sync that are built at once.
@@ -175,7 +184,7 @@ pub const MERGED_RANGES_MAX: u64 = 16;
 /// The least bytes for each further range. A range begins by decoding a leaf of every run, which is a twentieth of this.
 pub const MERGED_RANGE_MIN_BYTES: u64 = 80 * MIB as u64;
 /// The most bytes of documents that the validation of an initial sync reads back.
-pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
+pub const VALIDATE_READ_BYTES: Threshold = Threshold::new("VALIDATE_READ_BYTES", 128 * MIB, 4 << 10);
 /// Collections that the validation reads at once, so that thousands of small ones do not each wait for the store.
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
@@ -204,9 +213,9 @@ pub const SCATTERED_GAP_MAX_BYTES: u64 = 512 << 10;
 /// The gaps of a batch have at most so many times the stored bytes of its blocks, which bounds memory and billed traffic.
 pub const SCATTERED_GAPS_FACTOR: u64 = 3;
 /// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
-pub const READ_AHEAD_LISTED_MAX: usize = 500_000;
+pub const READ_AHEAD_LISTED_MAX: Threshold = Threshold::new("READ_AHEAD_LISTED_MAX", 500_000, 1);
 /// Scattered keys whose blocks are requested together. Their leaves take 32 round trips, so the few that find them matter little.
-pub const PREFETCH_KEYS_MAX: usize = 4096;
+pub const PREFETCH_KEYS_MAX: Threshold = Threshold::new("PREFETCH_KEYS_MAX", 4096, PREFETCH_KEYS_MIN);
 /// Fewer keys are read one by one through the cache, which takes a quarter of a second from a bucket.
 pub const PREFETCH_KEYS_MIN: usize = 8;
 /// Small collections that are compacted in one batch. A groom waits for it: about a second on a distant bucket.
@@ -373,7 +382,7 @@ pub const REPLICA_SETS_PER_DEPLOYMENT: usize = 256;
 pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
 /// A collection is counted exactly if it has at most this many changes since its last compaction. For each, a block may
 /// have to be read, which takes a tenth of a millisecond: five seconds at most.
-pub const COUNT_CHANGES_MAX: u64 = 50_000;
+pub const COUNT_CHANGES_MAX: Threshold = Threshold::new("COUNT_CHANGES_MAX", 50_000, 10);
 
 /// The longest retention in hours, which the point-in-time window is counted in: a year.
 pub const RETENTION_MAX_HOURS: u32 = 366 * 24;
@@ -404,11 +413,11 @@ pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
 /// Points in time of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
 pub const PAST_INSTANTS_KEPT: usize = 8;
 /// Memory of one such point in time: several hundred thousand small updates. A larger one is built for each request.
-pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
+pub const PAST_INSTANT_MAX_BYTES: Threshold = Threshold::new("PAST_INSTANT_MAX_BYTES", 32 * MIB, 4 << 10);
 /// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
 pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
-pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
+pub const UNMERGED_KEYS_MAX: Threshold = Threshold::new("UNMERGED_KEYS_MAX", 1_000_000, 10);
 
 /// Documents in the first transaction of an undo or a rewind, and on a slow server in all. Applications wait for those that it
 /// has written, so it is short.
@@ -443,8 +452,10 @@ pub const INCIDENT_DOCUMENTS_MAX: usize = 20_000;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
 
+/// How many bytes of a capped collection are sorted in memory at once.
+pub const CAPPED_SORT_BYTES: Threshold = Threshold::new("CAPPED_SORT_BYTES", 64 * MIB, 32 << 10);
 /// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.
-pub const SPOOL_RUN_BYTES: usize = 16 * MIB;
+pub const SPOOL_RUN_BYTES: Threshold = Threshold::new("SPOOL_RUN_BYTES", 16 * MIB, 4 << 10);
 /// A block of such a run. A reader holds one of each run: 100 MB for 50 GB of rows.
 pub const SPOOL_BLOCK_BYTES: usize = 32 << 10;
 /// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
@@ -468,15 +479,15 @@ pub const WHOLE_INSTANT_TRIES: usize = 12;
 /// A batch of documents for a data directory ends with so many bytes, which stay in the cache of one core…
 pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
 /// …or with so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
-pub const DBPATH_BATCH_DOCUMENTS: u32 = 4096;
+pub const DBPATH_BATCH_DOCUMENTS: Threshold = Threshold::new("DBPATH_BATCH_DOCUMENTS", 4096, 16);
 /// The memory for the keys of one batch: about 700 000 short ones. An index that needs more is left to the server.
 pub const DBPATH_BATCH_KEYS_BYTES: usize = 28 * MIB;
 /// Batches that are encoded at once. So many cores write faster than one stream delivers.
 pub const DBPATH_BATCHES_AT_ONCE: usize = 16;
 /// The keys of a collection that are sorted in memory. Their buffers may take twice as much.
-pub const DBPATH_SORT_BYTES: usize = 128 * MIB;
+pub const DBPATH_SORT_BYTES: Threshold = Threshold::new("DBPATH_SORT_BYTES", 128 * MIB, 1 << 10);
 /// Sorted runs that are merged at once, so that 16 GiB of keys need one pass, and 2 TiB two.
-pub const DBPATH_MERGED_RUNS_MAX: usize = 128;
+pub const DBPATH_MERGED_RUNS_MAX: Threshold = Threshold::new("DBPATH_MERGED_RUNS_MAX", 128, 2);
 /// Collections whose indexes the members of a restored replica set build at their start, each on a thread…
 pub const DBPATH_BUILDS_MAX: usize = 64;
 /// …and the memory of these builds: five large ones, where a server would run three by itself.
@@ -484,7 +495,8 @@ pub const DBPATH_BUILDS_BYTES: u64 = 1 << 30;
 /// The members of a replica set, as in MongoDB.
 pub const REPLICA_SET_MEMBERS_MAX: usize = 50;
 const _: () = assert!(
-    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES + 2 * DBPATH_SORT_BYTES + 16 * DOCUMENT_MAX_BYTES < 1 << 30,
+    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES + 2 * DBPATH_SORT_BYTES.usual() + 16 * DOCUMENT_MAX_BYTES
+        < 1 << 30,
     "the writer of data directories stays below 1 GiB"
 );
 
@@ -524,7 +536,7 @@ pub const HEAD_STOPS_KEPT: usize = 8;
 /// Oplog entries between two window images. A restore replays them twice, in about ten seconds.
 pub const WINDOW_IMAGE_ENTRIES: u64 = 2_000_000;
 /// Window images of one replica set: a day at 1500 writes a second. They take 16 KiB of a catalog's piece, which is a command.
-pub const WINDOW_IMAGES_MAX: usize = 64;
+pub const WINDOW_IMAGES_MAX: Threshold = Threshold::new("WINDOW_IMAGES_MAX", 64, 3);
 /// What window images may add by default to the blocks of the snapshots and the head. A large source needs about 2 %.
 pub const WINDOW_IMAGE_BUDGET_PERCENT: u64 = 50;
 /// The least default budget for them. It costs cents, and spares a small and busy source replays of hours of oplog.
@@ -550,6 +562,10 @@ pub const RULES_TRIAL_BYTES: u64 = 64 << 20;
 /// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
 
+/// The longest cursor of a restore that the control state keeps. A longer one goes to the store.
+pub const CURSOR_IN_STATE_BYTES: Threshold = Threshold::new("CURSOR_IN_STATE_BYTES", RESTORE_TEXT_MAX_BYTES, 64);
+/// How many accounts one command of a restore looks up or inserts, which bounds its size.
+pub const ACCOUNTS_PER_COMMAND: Threshold = Threshold::new("ACCOUNTS_PER_COMMAND", 1000, 2);
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
@@ -578,7 +594,7 @@ pub const SUSPICION_REST_SECONDS: u64 = 10;
 /// The same for the same object. If the last check has not confirmed its damage, another one may read terabytes in vain.
 pub const SAME_SUSPICION_REST_SECONDS: u64 = 3600;
 /// Damaged objects of one replica set that are listed one by one.
-pub const DAMAGE_KEPT_PER_SET: usize = 256;
+pub const DAMAGE_KEPT_PER_SET: Threshold = Threshold::new("DAMAGE_KEPT_PER_SET", 256, 2);
 /// Ranges of documents that are listed for one damaged object; the others are only counted.
 pub const LOST_RANGES_KEPT: usize = 16;
 /// The most bytes of an `_id` in a finding, which must also hold a second one and the name of the collection.

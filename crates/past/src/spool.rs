@@ -48,7 +48,7 @@ impl Spool {
     pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RequestError> {
         self.bytes += key.capacity() + value.capacity() + ROW_OVERHEAD;
         self.sorted.rows.push((key.into(), value.into()));
-        if self.bytes < limits::SPOOL_RUN_BYTES {
+        if !limits::SPOOL_RUN_BYTES.is_reached_by(self.bytes) {
             return Ok(());
         }
         self.spill().await

@@ -69,7 +69,7 @@ impl Recent {
             expires_at: Instant::now() + KEPT_FOR,
         });
 
-        let max_bytes = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES;
+        let max_bytes = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES.get();
         while entries.iter().map(|kept| kept.data.bytes()).sum::<usize>() > max_bytes {
             let sized = entries
                 .iter()

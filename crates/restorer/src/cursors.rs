@@ -22,7 +22,7 @@ fn key(set: &ReplicaSetContext, restore: u64, version: &str) -> String {
 /// Makes a cursor durable in the store if it is too long for the control state; returns the text for the control state.
 pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Result<String, String> {
     let text = serde_json::to_string(cursor).map_err(|error| error.to_string())?;
-    if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
+    if !limits::CURSOR_IN_STATE_BYTES.is_exceeded_by(text.len()) {
         return Ok(text);
     }
 

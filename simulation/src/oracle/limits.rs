@@ -58,7 +58,7 @@ pub fn state(state: &State) -> Result<(), LimitExceeded> {
     for known in state.integrity.values() {
         let waiting = known.checks.values().filter(|check| check.is_running()).count();
         within("checks that wait", waiting, limits::CHECKS_WAITING_PER_SET)?;
-        within("damaged objects", known.damage.len(), limits::DAMAGE_KEPT_PER_SET)?;
+        within("damaged objects", known.damage.len(), limits::DAMAGE_KEPT_PER_SET.get())?;
     }
     Ok(())
 }

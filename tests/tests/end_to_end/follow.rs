@@ -8,5 +8,5 @@ mod operating;
 mod promotions;
 mod random;
 mod safety;
-mod setup;
+pub mod setup;
 mod steps;

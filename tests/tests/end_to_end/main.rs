@@ -31,5 +31,6 @@ mod source;
 mod states;
 mod stores;
 mod test_environment;
+mod thresholds;
 mod undo;
 mod versions;

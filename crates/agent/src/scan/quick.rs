@@ -6,29 +6,29 @@
 
 use std::time::Duration;
 
+use headwater_model::limits::QUICK_SCAN_MIN_DOCUMENTS;
+
 use super::plan::{DocumentCount, Method};
 use crate::AgentSettings;
 
 /// The most work that an interruption of a quick scan may lose.
 const MAX_DURATION: Duration = Duration::from_secs(120);
-/// The pace of the first seconds says little, since connections are opened and caches are cold.
-const WARM_UP: Duration = Duration::from_secs(10);
-/// The tokens of fewer documents cost a server less than 40 ms.
-const MIN_DOCUMENTS: u64 = 100_000;
 
 /// A first attempt to read a collection, without resume tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct QuickScan {
     expected_bytes: u64,
+    warm_up: Duration,
 }
 
 impl QuickScan {
     /// The quick scan of a collection whose scan has not begun, if it is worth one.
     pub fn of(settings: &AgentSettings, method: &Method, size: DocumentCount) -> Option<QuickScan> {
-        let saves_work = *method == Method::Natural && size.documents >= MIN_DOCUMENTS;
         let ends_soon = size.bytes <= settings.split_over_bytes && settings.read_rate.is_none();
-        (saves_work && ends_soon).then_some(QuickScan {
+        let is_possible = *method == Method::Natural && ends_soon;
+        (is_possible && QUICK_SCAN_MIN_DOCUMENTS.is_reached_by(size.documents as usize)).then_some(QuickScan {
             expected_bytes: size.bytes,
+            warm_up: settings.quick_scan_warm_up,
         })
     }
 
@@ -36,7 +36,7 @@ impl QuickScan {
     pub fn is_too_slow(self, elapsed: Duration, read_bytes: u64) -> bool {
         // The collection may be larger than its statistics say.
         let share_read = (read_bytes as f64 / self.expected_bytes.max(1) as f64).min(1.0);
-        elapsed > WARM_UP && elapsed > MAX_DURATION.mul_f64(share_read)
+        elapsed > self.warm_up && elapsed > MAX_DURATION.mul_f64(share_read)
     }
 }
 
@@ -72,7 +72,10 @@ mod tests {
 
     #[test]
     fn a_slow_scan_is_given_up_early_and_any_scan_after_two_minutes() {
-        let scan = QuickScan { expected_bytes: 1200 };
+        let scan = QuickScan {
+            expected_bytes: 1200,
+            warm_up: Duration::from_secs(10),
+        };
         let is_too_slow = |seconds, bytes| scan.is_too_slow(Duration::from_secs(seconds), bytes);
 
         assert!(!is_too_slow(9, 0));

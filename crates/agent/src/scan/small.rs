@@ -13,6 +13,7 @@ use headwater_block::leaves::LeafWriter;
 use headwater_block::slice::LeafSlice;
 use headwater_block::sort::Window;
 use headwater_model::CollectionUuid;
+use headwater_model::limits::COLLECTIONS_PER_SLICE;
 use headwater_protocol::agent::SyncBegun;
 use headwater_protocol::slices::{SMALL_COLLECTIONS, SyncSliceHeader};
 use tokio::sync::mpsc;
@@ -29,8 +30,6 @@ use crate::source::{Member, Piece, SourceError, uuid};
 
 /// A collection with so many documents is not small.
 const LARGE_FROM_DOCUMENTS: i32 = 2048;
-/// The most collections in a slice: about a second of work is lost if the scan is interrupted.
-const COLLECTIONS_PER_SLICE: usize = 2048;
 
 /// Whole collections with their documents.
 type WholeCollections = Vec<(CollectionUuid, Vec<Piece>)>;
@@ -149,7 +148,8 @@ async fn gather(
             _ => {}
         }
 
-        let is_due = left == 0 || bytes >= ctx.settings.slice_bytes || gathered.len() == COLLECTIONS_PER_SLICE;
+        let is_due =
+            left == 0 || bytes >= ctx.settings.slice_bytes || COLLECTIONS_PER_SLICE.is_reached_by(gathered.len());
         if is_due && !gathered.is_empty() {
             if process.is_none() || node.hello().await?.process != process {
                 return Err(SourceError::Lost(format!("{} may have been restarted", node.address())));

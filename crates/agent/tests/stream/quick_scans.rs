@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use headwater_host::Host;
-use tokio::time::Instant;
 
 use crate::agent::{Agent, protect};
 use crate::check;
@@ -15,8 +14,6 @@ use crate::receiver::Receiver;
 const DOCUMENTS: i32 = 100_000;
 /// Of documents with 150 bytes, so many slices reach into the second batch of the cursor, but not to the end.
 const SLICES: u32 = 4;
-/// An agent gives up a slow quick scan by itself, but not before this time.
-const WARM_UP: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_quick_scan_is_repeated_with_resume_tokens() {
@@ -33,6 +30,8 @@ async fn a_killed_quick_scan_is_repeated_with_resume_tokens() {
         Agent::start_with(&host, &receiver, |settings| {
             settings.slice_bytes = 512 << 10;
             settings.split_over_bytes = 1 << 30;
+            // Otherwise a slow machine would make the agent give the quick scan up by itself.
+            settings.quick_scan_warm_up = Duration::MAX;
         })
     };
     let has_token = || {
@@ -42,14 +41,13 @@ async fn a_killed_quick_scan_is_repeated_with_resume_tokens() {
             .contains_key("token")
     };
 
-    let began = Instant::now();
     let agent = start_agent();
     until("the service rejects more slices", async || {
         receiver.kept().slices_refused > 0
     })
     .await;
     agent.kill();
-    assert!(!has_token() || began.elapsed() > WARM_UP);
+    assert!(!has_token());
 
     receiver.kept().slices_at_most = None;
     let agent = start_agent();

@@ -428,7 +428,11 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 /// the hash of its content, and its pack was synced to disk.
 async fn validate_head(head: &Head) -> Result<(), WorkError> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
-    let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
+    let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES.get() as u64).max(1);
+    if one_in > 1 {
+        limits::VALIDATE_READ_BYTES.note_crossing();
+    }
+
     let whole_collections = head.collections().filter(|collection| !collection.is_partial());
     let audits = stream::iter(whole_collections.zip(0..)).map(|(collection, offset)| async move {
         (

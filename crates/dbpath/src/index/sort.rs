@@ -283,9 +283,9 @@ impl Sorter {
         };
         drop(self.in_memory);
 
-        while runs.ranges.len() > limits::DBPATH_MERGED_RUNS_MAX {
+        while limits::DBPATH_MERGED_RUNS_MAX.is_exceeded_by(runs.ranges.len()) {
             let mut longer = Runs::create(directory)?;
-            for group in runs.ranges.chunks(limits::DBPATH_MERGED_RUNS_MAX) {
+            for group in runs.ranges.chunks(limits::DBPATH_MERGED_RUNS_MAX.get()) {
                 runs.merge(group, watch, |entry| longer.push(entry))?;
                 longer.end_run()?;
             }
@@ -315,7 +315,7 @@ mod tests {
         let entries: Vec<_> = (0..4000).map(entry).collect();
         let mut expected = entries.clone();
         expected.sort();
-        for run in [5000, 1000, 4000 / limits::DBPATH_MERGED_RUNS_MAX / 2] {
+        for run in [5000, 1000, 4000 / limits::DBPATH_MERGED_RUNS_MAX.get() / 2] {
             let (mut sorter, mut sorted) = (Sorter::default(), Vec::new());
             for (number, (key, value)) in entries.iter().enumerate() {
                 let mut one = Entries::default();

@@ -145,5 +145,5 @@ impl CompactionJob {
 
 /// Whether a document has so many pending updates that it may be smaller than they are.
 fn is_busy(record: &Record) -> bool {
-    matches!(record, Record::Changes(_)) && record.weight() >= limits::BUSY_DOCUMENT_BYTES
+    matches!(record, Record::Changes(_)) && limits::BUSY_DOCUMENT_BYTES.is_reached_by(record.weight())
 }

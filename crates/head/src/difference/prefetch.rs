@@ -33,7 +33,7 @@ pub struct UpcomingKeys {
 impl UpcomingKeys {
     /// Whether one [`Prefetch`] can take another key.
     pub fn has_room(&self) -> bool {
-        self.keys.len() < limits::PREFETCH_KEYS_MAX && self.bytes < limits::SCAN_BATCH_BYTES
+        !limits::PREFETCH_KEYS_MAX.is_reached_by(self.keys.len()) && self.bytes < limits::SCAN_BATCH_BYTES
     }
 
     /// Adds a key that is above all others.

@@ -104,7 +104,8 @@ impl Head {
             bytes,
             is_exact: false,
         };
-        let has_too_many_changes = changes > limits::COUNT_CHANGES_MAX && !collection.is_capped();
+        let has_too_many_changes =
+            !collection.is_capped() && limits::COUNT_CHANGES_MAX.is_exceeded_by(changes as usize);
         match collection.amount() {
             Some(running) if has_too_many_changes => Ok(estimate(running)),
             running => match self.count_merged(collection, has_plain_bottom).await {

@@ -1,11 +1,11 @@
 //! What one step of a follower may hold in memory, and send at once.
 
-use super::MIB;
+use super::{MIB, Threshold};
 
 /// A step ends early once its changes take this much. As much again may be left of earlier steps.
-pub const CHANGES_BYTES: usize = 32 * MIB;
-/// The least share of one shard, so that the only busy one of many does not force tiny steps.
-pub const CHANGES_OF_MEMBER_MIN_BYTES: usize = 4 * MIB;
+pub const CHANGES_BYTES: Threshold = Threshold::new("CHANGES_BYTES", 32 * MIB, 8 << 10);
+/// The shards divide that into at most so many shares, so that the only busy one of many does not force tiny steps.
+pub const SHARES_MAX: usize = 8;
 /// The changes of this many steps are flushed together, since a lookup visits a table for each.
 pub const STEPS_IN_MEMORY: u32 = 64;
 /// A step compares its end with those of this many unfinished ones, which are all open meanwhile. After more, it compares digests.

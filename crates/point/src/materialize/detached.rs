@@ -38,7 +38,7 @@ impl Recorder {
     pub fn detach(&self, data: &PointInTimeData) -> Option<Detached> {
         let copies = Copies(std::mem::take(&mut *self.copies.lock()));
         let bytes = self.bytes.load(Ordering::Relaxed) + data.collections.len() * DEFINITION_BYTES;
-        if bytes > limits::PAST_INSTANT_MAX_BYTES {
+        if limits::PAST_INSTANT_MAX_BYTES.is_exceeded_by(bytes) {
             return None;
         }
         copy_with_blocks(data, Arc::new(copies)).map(|data| Detached { data, bytes })
@@ -49,7 +49,7 @@ impl Recorder {
 impl Blocks for Recorder {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
         let id = self.scratch.put(raw.clone()).await?;
-        if self.bytes.fetch_add(raw.len(), Ordering::Relaxed) + raw.len() <= limits::PAST_INSTANT_MAX_BYTES {
+        if self.bytes.fetch_add(raw.len(), Ordering::Relaxed) + raw.len() <= limits::PAST_INSTANT_MAX_BYTES.get() {
             self.copies.lock().insert(id, Bytes::copy_from_slice(&raw));
         }
         Ok(id)

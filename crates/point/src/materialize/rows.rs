@@ -14,9 +14,6 @@ use headwater_store::objects::StoreError;
 
 use crate::source::{Row, Rows, SourceError};
 
-/// How many bytes of a capped collection are sorted in memory at once.
-const CAPPED_BYTES: usize = 64 * limits::MIB;
-
 pub(super) fn source_error(error: HeadError) -> SourceError {
     match error {
         HeadError::Store(error @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_))) => {
@@ -182,7 +179,7 @@ impl<'a> CappedRows<'a> {
             waiting: BTreeMap::new(),
             lost: VecDeque::new(),
             is_last_scan: false,
-            budget: CAPPED_BYTES,
+            budget: limits::CAPPED_SORT_BYTES.get(),
         }
     }
 
@@ -231,6 +228,7 @@ impl<'a> CappedRows<'a> {
                         oldest_deferred = Some(newest_key);
                     }
                     self.is_last_scan = false;
+                    limits::CAPPED_SORT_BYTES.note_crossing();
                 }
             }
         }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use bson::{Bson, Document, RawDocument, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_model::limits::ACCOUNTS_PER_COMMAND;
 use headwater_point::naming::{Item, Kind};
 use headwater_point::source::SourceError;
 
@@ -20,8 +21,6 @@ use super::{Load, LoadError, Stage, batch};
 
 /// The database in which servers store users and roles.
 const DATABASE: &str = "admin";
-/// How many accounts one command looks up or inserts, which bounds its size.
-const ACCOUNTS_PER_COMMAND: usize = 1000;
 
 /// The commands and fields for users or for roles.
 struct AccountCommands {
@@ -116,7 +115,7 @@ impl Load<'_> {
         accounts: &[Bytes],
     ) -> Result<BTreeSet<(String, String)>, LoadError> {
         let mut known = BTreeSet::new();
-        for chunk in accounts.chunks(ACCOUNTS_PER_COMMAND) {
+        for chunk in per_command(accounts) {
             let wanted = chunk.iter().filter_map(|account| identity(commands, account));
             let wanted: Vec<Bson> = wanted
                 .map(|(db, name)| Bson::Document(doc! { commands.name: name, "db": db }))
@@ -142,7 +141,7 @@ impl Load<'_> {
     async fn merge(&self, item: &Item, commands: &AccountCommands, accounts: &[Bytes]) -> Result<(), LoadError> {
         self.drop_temporary(commands).await?;
         let temporary = DataCollection::ordinary(Namespace::new(DATABASE, commands.temporary));
-        for chunk in accounts.chunks(ACCOUNTS_PER_COMMAND) {
+        for chunk in per_command(accounts) {
             let command = batch::insert(&temporary, chunk).map_err(|error| SourceError::malformed(&item.to, error))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
             sent.map_err(|error| self.target.error(&format!("documents of {}", temporary.name), &error))?;
@@ -181,4 +180,12 @@ fn identity(commands: &AccountCommands, account: &[u8]) -> Option<(String, Strin
     let account = RawDocument::from_bytes(account).ok()?;
     let text = |name| account.get_str(name).ok().map(str::to_owned);
     Some((text("db")?, text(commands.name)?))
+}
+
+/// The accounts of each command.
+fn per_command<T>(accounts: &[T]) -> std::slice::Chunks<'_, T> {
+    if accounts.len() > ACCOUNTS_PER_COMMAND.get() {
+        ACCOUNTS_PER_COMMAND.note_crossing();
+    }
+    accounts.chunks(ACCOUNTS_PER_COMMAND.get())
 }

@@ -38,7 +38,8 @@ pub(super) struct UnmergedKeys {
 
 impl UnmergedKeys {
     fn keep(&mut self, previous: Optime, hashes: Vec<KeyHash>) {
-        if self.count + hashes.len() <= limits::UNMERGED_KEYS_MAX && !self.slices.contains_key(&previous) {
+        if !limits::UNMERGED_KEYS_MAX.is_exceeded_by(self.count + hashes.len()) && !self.slices.contains_key(&previous)
+        {
             self.count += hashes.len();
             self.slices.insert(previous, hashes);
         }

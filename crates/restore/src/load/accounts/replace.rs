@@ -13,7 +13,7 @@ use bytes::Bytes;
 use headwater_point::definitions;
 use ring::{digest, hmac, pbkdf2};
 
-use super::{ACCOUNTS_PER_COMMAND, DATABASE};
+use super::{DATABASE, per_command};
 use crate::load::target::{error_code, majority};
 use crate::load::{Load, LoadError};
 
@@ -27,7 +27,7 @@ impl Load<'_> {
         let logins = logins.unwrap_or_default();
 
         let wanted = Vec::from_iter(accounts.iter().filter_map(|account| definitions::decode(account).ok()));
-        for chunk in wanted.chunks(ACCOUNTS_PER_COMMAND) {
+        for chunk in per_command(&wanted) {
             let names = Vec::from_iter(chunk.iter().map(name_of));
             let ask = doc! { "usersInfo": names, "showCredentials": true, "showAuthenticationRestrictions": true };
             let reply = self.target.run(DATABASE, &ask).await?;

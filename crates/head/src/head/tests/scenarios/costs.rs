@@ -15,7 +15,7 @@ fn costs_of_scattered_updates(flushes: usize, updates: usize, busy: usize) -> Ve
         (0..busy).for_each(|n| fixture.update(n as i32 % 3 * 40_000, "u", &format!("{n:0100}")));
         fixture.flush();
         fixture.compact();
-        assert!(fixture.layers() <= limits::STACK_MAX_LAYERS);
+        assert!(fixture.layers() <= limits::STACK_MAX_LAYERS.get());
         let after = fixture.blocks.traffic();
         let written = (after.new_bytes - before.new_bytes) as f64;
         (
@@ -67,7 +67,7 @@ fn skewed_updates_write_at_most_twelve_bytes_for_each_changed_one() {
 /// Flushes four layers, in each of which a document gets a third of the updates that make it busy.
 fn keep_busy(fixture: &mut Fixture, id: i32) {
     for round in 0..4 {
-        for _ in 0..limits::BUSY_DOCUMENT_BYTES / 3000 {
+        for _ in 0..limits::BUSY_DOCUMENT_BYTES.get() / 3000 {
             fixture.update(id, "b", &format!("{round:01000}"));
         }
         scatter(fixture, round..round + 1);
