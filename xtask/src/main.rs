@@ -36,7 +36,7 @@ enum Chore {
         #[arg(conflicts_with_all = ["tier", "matrix", "no_run"])]
         name: Option<String>,
         /// The tiers, separated by commas.
-        #[arg(long, value_enum, value_delimiter = ',', default_value = "first")]
+        #[arg(long, value_enum, value_delimiter = ',', default_value = "quick")]
         tier: Vec<Tier>,
         /// Runs these parts of the long tests, or all; needs root, Chromium, Node, zsh and fish.
         #[arg(long, value_name = "PART", num_args = 0.., value_parser = matrix::names(), conflicts_with = "tier")]
@@ -44,6 +44,12 @@ enum Chore {
         /// Only builds the tiers, and installs what they need.
         #[arg(long, conflicts_with = "matrix")]
         no_run: bool,
+    },
+    /// Does the work of one part of the matrix, without a record.
+    #[command(hide = true)]
+    MatrixPart {
+        /// The part.
+        name: String,
     },
     /// Checks format, lints, types and documentation.
     Lint {
@@ -269,6 +275,7 @@ fn main() -> Result<()> {
         } => matrix::run(&parts),
         Chore::Test { tier, no_run: true, .. } => test::prepare(&tier),
         Chore::Test { tier, .. } => test::run(&tier),
+        Chore::MatrixPart { name } => matrix::run_part(&name),
         Chore::Lint { checks } => lint::run(&checks),
         Chore::Verify => gate::run(),
         Chore::Deny { checks } => lint::deny(&checks),

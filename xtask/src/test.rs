@@ -5,6 +5,7 @@ use clap::ValueEnum;
 use xtask::{mongod, tools};
 
 use crate::chores::{Step, cargo, plugin, side_by_side, workspace};
+use crate::demo;
 
 /// The tests that read the driver specifications, which are not part of this project.
 const OF_SPECIFICATIONS: &str = "test(/(^|::)specification::/)";
@@ -12,9 +13,30 @@ const OF_SPECIFICATIONS: &str = "test(/(^|::)specification::/)";
 /// The property tests draw the same cases in every run, so that only a change can fail them. The matrix draws new ones.
 const PROPERTY_SEED: &str = "1";
 
-/// A set of tests. Each test belongs to exactly one.
+/// The build targets of the quick tier: all unit tests, and the test programs that start no server. Choosing them by target spares the
+/// compilation of the others, which takes longer than these tests do.
+const QUICK_TARGETS: [&str; 14] = [
+    "--lib",
+    "--bin=headwater",
+    "--bin=xtask",
+    "--test=applications",
+    "--test=evidence",
+    "--test=kv",
+    "--test=kv_memory",
+    "--test=language",
+    "--test=members",
+    "--test=simulation",
+    "--test=state",
+    "--test=store",
+    "--test=tasks",
+    "--test=tidy",
+];
+
+/// A set of tests. The quick tier is a part of the first; otherwise each test belongs to exactly one.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
+    /// The tests that need no server, one simulated seed, and the demo.
+    Quick,
     /// Tests of the crates, drills of the simulation, and the main paths on genuine servers.
     #[value(alias = "1")]
     First,
@@ -28,6 +50,9 @@ pub enum Tier {
 /// Installs the servers, builds the program and runs the tests of these tiers.
 pub fn run(tiers: &[Tier]) -> Result<()> {
     let (first, second) = (tiers.contains(&Tier::First), tiers.contains(&Tier::Second));
+    if tiers.contains(&Tier::Quick) && !first {
+        run_quick()?;
+    }
     if first || second {
         prepare(tiers)?;
         let has_specifications = workspace().join("../shared/driver-specs").is_dir();
@@ -48,17 +73,38 @@ pub fn run(tiers: &[Tier]) -> Result<()> {
             eprintln!("Skipped too: the tests of the driver specifications, since ../shared/driver-specs is missing.");
         }
     }
-    if second {
-        // The browser leaves half of the processor idle.
-        let schemas_and_docs = || {
+
+    // The demo and the browser leave half of the processor idle.
+    let in_browser = || if second { crate::console::test(false) } else { Ok(()) };
+    let beside_browser = || {
+        if first {
+            demo::play()?;
+        }
+        if second {
             crate::api::schemas().run()?;
-            cargo(&["test", "--workspace", "--doc"]).run()
-        };
-        side_by_side(|| crate::console::test(false), schemas_and_docs)?;
-    }
+            cargo(&["test", "--workspace", "--doc"]).run()?;
+        }
+        Ok(())
+    };
+    side_by_side(in_browser, beside_browser)?;
+
     if tiers.contains(&Tier::Matrix) {
         crate::matrix::run(&[])?;
     }
+    Ok(())
+}
+
+/// Compiles like the demo, so that it uses the demo's libraries.
+fn run_quick() -> Result<()> {
+    side_by_side(demo::prepare, || tools::program("cargo-nextest").map(drop))?;
+    let tests = nextest(&[&QUICK_TARGETS[..], &["--profile=quick"]].concat())?;
+    let tests = demo::compiling_alike(tests).with("PROPTEST_RNG_SEED", PROPERTY_SEED);
+
+    // The demo mostly waits for its servers, so it runs while the tests are compiled.
+    side_by_side(|| tests.run(), demo::play)?;
+    eprintln!(
+        "Skipped: the tests with servers. `--tier first` runs the main ones, and `cargo xtask verify` the whole gate."
+    );
     Ok(())
 }
 
@@ -76,7 +122,7 @@ fn install(tiers: &[Tier]) -> Result<()> {
     for program in ["cargo-nextest", "minio", "mongorestore"] {
         tools::program(program)?;
     }
-    if tiers != [Tier::First] {
+    if tiers.iter().any(|tier| matches!(tier, Tier::Second | Tier::Matrix)) {
         for (release, _) in mongod::RELEASES {
             mongod::install(release)?;
         }
