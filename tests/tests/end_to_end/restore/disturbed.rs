@@ -148,6 +148,10 @@ impl Stage {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_happens_during_the_index_builds_is_part_of_the_verdict() -> Result<()> {
     let mut stage = Stage::new().await?;
+    // Only one command is held, so a second build would race with the disturbance.
+    let second_index = "{dropIndexes: 'customers', index: 'n'}";
+    commands(stage.case.source.client(), "shop", second_index).await?;
+    stage.at = stage.case.stored().await?;
 
     // The repeated build creates this collection again, with its index.
     let only_indexed = ["--verify", "--ns-include=shop.orders"];
