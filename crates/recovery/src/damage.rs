@@ -83,6 +83,21 @@ pub(super) fn collect(
     all
 }
 
+/// Whether the catalog has given up all oplog that this damage costs. Such oplog has holes while it is being deleted.
+pub(super) fn has_expired(set: &ReplicaSetId, damage: &Damage, catalog: &[CatalogEntry]) -> bool {
+    let Some((damaged, _, until)) = damage.oplog else {
+        return false;
+    };
+    catalog.iter().any(|piece| match piece {
+        CatalogEntry::OplogStart {
+            set: of,
+            incarnation,
+            at,
+        } => of == set && *incarnation == damaged && until <= *at,
+        _ => false,
+    })
+}
+
 /// What a piece says of damage, for users.
 pub(super) fn describe(piece: &CatalogEntry) -> Option<String> {
     let CatalogEntry::Damage { object, damage, .. } = piece else {

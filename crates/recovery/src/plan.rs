@@ -281,11 +281,13 @@ impl ParsedCatalog {
         for (set, record) in &self.sets {
             let found_set = found.sets.get(set).into_iter();
             let all = found_set.flat_map(|found_set| damage::collect(set, record, &self.snapshots, found_set, now_ms));
-            self.rest.extend(all.map(|(object, damage)| CatalogEntry::Damage {
-                set: set.clone(),
-                object,
-                damage,
-            }));
+            let all = Vec::from_iter(all.filter(|(_, damage)| !damage::has_expired(set, damage, &self.rest)));
+            self.rest
+                .extend(all.into_iter().map(|(object, damage)| CatalogEntry::Damage {
+                    set: set.clone(),
+                    object,
+                    damage,
+                }));
         }
     }
 

@@ -1,6 +1,7 @@
 use super::*;
 use headwater_model::{DataKeyId, MasterKeyId, Optime, WrappedKey};
 use headwater_store::catalog::CatalogName;
+use headwater_store::oplog_store::Walked;
 
 const SET: &str = "shop/rs0";
 
@@ -433,4 +434,19 @@ fn what_was_removed_does_not_come_back_without_its_catalog_either() {
     add_damaged_catalog(&mut found, 0, 99, "torn");
     let plan = plan(&found);
     assert!(plan.report.replica_sets.is_empty() && plan.report.deployments.is_empty());
+}
+
+#[test]
+fn expired_oplog_that_is_half_deleted_is_no_loss() {
+    let losses = |after: u32, until: u32| {
+        let mut found = whole();
+        own(&mut found).broken = vec![Walked::Broken {
+            key: "segment".to_owned(),
+            after: at(after),
+            until: at(until),
+            detail: "it is missing".to_owned(),
+        }];
+        plan(&found).report.losses.len()
+    };
+    assert_eq!([losses(60, 90), losses(60, 91)], [0, 1]);
 }
