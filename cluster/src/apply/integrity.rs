@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId, limits};
+use headwater_model::{Epoch, Feature, Incarnation, Optime, ReplicaSetId, SnapshotId, limits};
 
 use super::replica_sets::{self, check_epoch};
 use super::snapshots;
@@ -132,12 +132,16 @@ pub(crate) fn record_damage(
     // Snapshots may have been removed since the check looked at them.
     damage.snapshots.retain(|id| is_stored(state, set, id));
 
-    // Beyond the limit, all further objects share the one record `MORE_OBJECTS`.
+    let is_by_incarnation = state.has(Feature::DamageByIncarnation);
     let known = &mut state.integrity.get_or_default(set).damage;
     let is_beyond_limit = !known.contains_key(object) && limits::DAMAGE_KEPT_PER_SET.is_reached_by(known.len() + 1);
-    let object = if is_beyond_limit { MORE_OBJECTS } else { object };
+    let object = match (is_beyond_limit, is_by_incarnation) {
+        (false, _) => object.to_owned(),
+        (true, false) => MORE_OBJECTS.to_owned(),
+        (true, true) => shared_record_for(&damage, known.get(MORE_OBJECTS)),
+    };
 
-    if let Some(before) = known.get(object) {
+    if let Some(before) = known.get(&object) {
         damage.found_ms = before.found_ms;
         damage.oplog = enclosing_range(before.oplog, damage.oplog);
         if is_beyond_limit {
@@ -147,8 +151,19 @@ pub(crate) fn record_damage(
         }
     }
 
-    known.insert(object.to_owned(), damage);
+    known.insert(object, damage);
     Ok(Response::Done)
+}
+
+/// The record that an object beyond the limit shares with others. A record has the lost oplog of only one incarnation, so each further
+/// incarnation gets its own.
+fn shared_record_for(damage: &Damage, first_shared: Option<&Damage>) -> String {
+    match (damage.oplog, first_shared.and_then(|shared| shared.oplog)) {
+        (Some((incarnation, ..)), Some((recorded, ..))) if incarnation != recorded => {
+            format!("{MORE_OBJECTS} of incarnation {incarnation}")
+        }
+        _ => MORE_OBJECTS.to_owned(),
+    }
 }
 
 /// A segment may be damaged in several places: everything from the first to the last counts as lost.

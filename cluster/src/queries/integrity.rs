@@ -12,7 +12,7 @@ use crate::state::State;
 impl Integrity {
     /// Whether recorded damage may include an object. Once the record has overflowed, no check would add the key of another one.
     pub fn covers(&self, object: &str) -> bool {
-        self.damage.contains_key(object) || self.damage.contains_key(MORE_OBJECTS)
+        self.damage.contains_key(object) || self.damage.keys().any(|key| key.starts_with(MORE_OBJECTS))
     }
 }
 
@@ -113,7 +113,7 @@ impl State {
         // A damaged head would only give one more unreadable snapshot, but each image has a manifest of its own.
         let is_head_damaged = self
             .damage_of_image(set, None)
-            .any(|(object, damage)| damage.kind != DamageKind::Image || object == MORE_OBJECTS);
+            .any(|(object, damage)| damage.kind != DamageKind::Image || object.starts_with(MORE_OBJECTS));
 
         let mut own = self
             .snapshots_of(set)

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::replica_sets::ImageRef;
 use super::restores::VerifiedRestore;
 
-/// The entry for all damaged objects beyond the limit of single entries. It records for all of them together what they
-/// affect. The next full check that finds fewer clears it.
+/// The entry for the damaged objects beyond the limit of single entries, and the prefix of those for further incarnations. It records for
+/// all of them together what they affect. The next full check that finds fewer clears it.
 pub(crate) const MORE_OBJECTS: &str = "more objects";
 
 /// The integrity of one replica set.

@@ -3,7 +3,7 @@
 use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::integrity::{Check, CheckState};
 use headwater_cluster::retention;
-use headwater_cluster::{Command, Response, State, apply};
+use headwater_cluster::{Command, Level, Response, State, apply};
 use headwater_model::{Incarnation, KeepReason, limits};
 
 use crate::samples::{
@@ -120,6 +120,31 @@ fn what_is_damaged_beyond_the_bound_is_known_together_and_no_snapshot_of_it_is_f
     let of_one = known["pack 0"].blocks;
     assert_eq!(known["more objects"].blocks, 6 * of_one);
     assert_eq!(known["more objects"].snapshots, known["pack 0"].snapshots);
+}
+
+#[test]
+fn lost_oplog_beyond_the_bound_is_known_for_every_incarnation() {
+    let mut state = routine();
+    state.level = Level::SIXTH;
+    for n in 0..limits::DAMAGE_KEPT_PER_SET.get() {
+        done(&mut state, &report_damage(&format!("pack {n}")));
+    }
+    for (incarnation, seconds) in [(1, 200), (2, 300), (3, 400), (2, 500)] {
+        let mut report = report_damage(&format!("slice {seconds}"));
+        if let Command::ReportDamage { damage, .. } = &mut report {
+            damage.oplog = Some((Incarnation(incarnation), at(seconds), at(seconds + 1)));
+        }
+        done(&mut state, &report);
+    }
+
+    for (incarnation, seconds) in [(1, 200), (2, 300), (3, 400), (2, 500)] {
+        let is_known = state.is_oplog_damaged_after(&set(), Incarnation(incarnation), at(seconds));
+        assert!(is_known, "{incarnation} at {seconds}");
+    }
+    assert_eq!(
+        state.integrity[&set()].damage.len(),
+        limits::DAMAGE_KEPT_PER_SET.get() + 2
+    );
 }
 
 #[test]

@@ -158,6 +158,8 @@ features! {
         Drills: "The control state records the last drill of each deployment.",
         CreatedKeyInFile: "A file that gets a key from `access create` revokes the key that it had.",
         PendingRotations: "The control state records the rotations that have not reached the store.",
+        DamageByIncarnation: "Beyond the limit of single records, lost oplog is recorded for each incarnation.",
+        EarlyExpiryChoices: "A snapshot of a sharded cluster can be kept or given a date before it is complete.",
     }
 }
 

@@ -593,7 +593,8 @@ pub const SUSPECTED_OPLOG_PLACES_MAX: usize = 64;
 pub const SUSPICION_REST_SECONDS: u64 = 10;
 /// The same for the same object. If the last check has not confirmed its damage, another one may read terabytes in vain.
 pub const SAME_SUSPICION_REST_SECONDS: u64 = 3600;
-/// Damaged objects of one replica set that are listed one by one.
+/// Damaged objects of one replica set that are listed one by one. All others share a record, or one for each incarnation whose oplog
+/// is among them.
 pub const DAMAGE_KEPT_PER_SET: Threshold = Threshold::new("DAMAGE_KEPT_PER_SET", 256, 2);
 /// Ranges of documents that are listed for one damaged object; the others are only counted.
 pub const LOST_RANGES_KEPT: usize = 16;

@@ -2,7 +2,7 @@
 //!
 //! Bytes of request bodies in progress are not checked; the service's reader limits them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_cluster::{RaftFigures, RestoreState, State};
@@ -58,7 +58,10 @@ pub fn state(state: &State) -> Result<(), LimitExceeded> {
     for known in state.integrity.values() {
         let waiting = known.checks.values().filter(|check| check.is_running()).count();
         within("checks that wait", waiting, limits::CHECKS_WAITING_PER_SET)?;
-        within("damaged objects", known.damage.len(), limits::DAMAGE_KEPT_PER_SET.get())?;
+        let lost_oplog = known.damage.values().filter_map(|damage| damage.oplog);
+        let incarnations = BTreeSet::from_iter(lost_oplog.map(|(incarnation, ..)| incarnation));
+        let records_max = limits::DAMAGE_KEPT_PER_SET.get() + incarnations.len().saturating_sub(1);
+        within("damaged objects", known.damage.len(), records_max)?;
     }
     Ok(())
 }
