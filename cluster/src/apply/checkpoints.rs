@@ -17,7 +17,7 @@ use super::{integrity, snapshots};
 use crate::plan::expiry_time;
 use crate::queries::checkpoints::{open_of, ready_members, sharded_members};
 use crate::queries::deployments;
-use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, MemberImage, Outcome, Part};
+use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, ChosenExpiry, MemberImage, Outcome, Part};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::{DEMAND, Snapshot};
 use crate::state::State;
@@ -83,6 +83,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         },
         doubt: None,
         number: state.has(Feature::CheckpointNumbers).then(|| next_number(state, name)),
+        chosen: None,
     };
 
     let checkpoints = state.checkpoints.entry(name.clone()).or_default();
@@ -148,7 +149,7 @@ pub(crate) fn resume(state: &mut State, name: &DeploymentName, id: &SnapshotId, 
     }
 }
 
-fn find<'a>(state: &'a mut State, name: &DeploymentName, id: &SnapshotId) -> Option<&'a mut Checkpoint> {
+pub(super) fn find<'a>(state: &'a mut State, name: &DeploymentName, id: &SnapshotId) -> Option<&'a mut Checkpoint> {
     state.checkpoints.get_mut(name)?.all.get_mut(id)
 }
 
@@ -297,6 +298,7 @@ fn verdict(checkpoint: &Checkpoint) -> Verdict {
 
 /// Gives every member its snapshot; all of them are kept equally long.
 fn seal(state: &mut State, name: &DeploymentName, id: &SnapshotId, sealed: &Checkpoint, at: Ts, completed_ms: i64) {
+    let ChosenExpiry { keep, expires_ms } = sealed.chosen.unwrap_or_default();
     let mut members = BTreeMap::new();
     for (set, part) in &sealed.members {
         let (Ok(set), Some((image, stored_bytes))) = (ReplicaSetId::new(name.clone(), set), &part.image) else {
@@ -306,6 +308,8 @@ fn seal(state: &mut State, name: &DeploymentName, id: &SnapshotId, sealed: &Chec
             image: Some(image.clone()),
             completed_ms: Some(completed_ms),
             stored_bytes: *stored_bytes,
+            keep,
+            expires_ms,
             checkpoint: Some(at),
             possibly_inconsistent: sealed.doubt.clone(),
             ..Snapshot::requested(part.incarnation, &sealed.reason, sealed.asked_ms)

@@ -10,6 +10,7 @@ use crate::plan::expiry_time;
 use crate::plan::tiers::{self, RetentionTags};
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
+use crate::records::checkpoints::{ChosenExpiry, Outcome};
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::Snapshot;
@@ -155,9 +156,17 @@ pub(crate) fn update(
     keep: bool,
     expires_ms: Option<i64>,
 ) -> Answer {
-    if !state.snapshots.contains_key(&(set.clone(), id.clone())) {
-        return Err(not_found(set, id));
+    let has_early_choices = state.has(Feature::EarlyExpiryChoices);
+    let checkpoint = checkpoints::find(state, set.deployment(), id);
+    if let Some(open) = checkpoint.filter(|checkpoint| has_early_choices && checkpoint.outcome == Outcome::Open) {
+        open.chosen = Some(ChosenExpiry { keep, expires_ms });
+        return Ok(Response::Done);
     }
+
+    let known = state.snapshots.get(&(set.clone(), id.clone()));
+    let known = known.ok_or_else(|| not_found(set, id))?;
+    // The snapshot may have been completed since the command was made, and has got its date with that.
+    let expires_ms = expires_ms.or(has_early_choices.then_some(known.expires_ms).flatten());
 
     let records_end_of_tiers = state.has(Feature::SnapshotCoverage);
     for key in sharded_members(state, set, id) {

@@ -60,6 +60,18 @@ pub struct Checkpoint {
     /// Greater than that of every checkpoint that was there when it was opened. Since level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
+    /// What a user has chosen for its snapshots while it was open. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<ChosenExpiry>,
+}
+
+/// How long the snapshots of a checkpoint will be kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChosenExpiry {
+    /// Whether they stay until they are released.
+    pub keep: bool,
+    /// Their date, in milliseconds since 1970; `None` for that of the schedule.
+    pub expires_ms: Option<i64>,
 }
 
 /// The stage of an open checkpoint. The leader measures how long a stage lasts, because the clocks of nodes differ.

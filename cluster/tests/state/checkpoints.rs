@@ -2,7 +2,7 @@
 
 use headwater_cluster::checkpoints::{self, ApplyLimit, Outcome, PATIENCE_MS};
 use headwater_cluster::sharding;
-use headwater_cluster::{Command, RejectionKind, State, apply};
+use headwater_cluster::{Command, Level, RejectionKind, State, apply};
 use headwater_model::{Incarnation, Ts, limits};
 
 use crate::checkpoint_samples::{
@@ -79,6 +79,37 @@ fn heads_pause_then_apply_to_their_own_positions_then_to_the_checkpoint_and_then
     assert_eq!(snapshots.len(), 2);
     assert!(snapshots.iter().all(|snapshot| snapshot.checkpoint == Some(at(150).ts)));
     assert_eq!(snapshots[0].expires_ms, snapshots[1].expires_ms);
+}
+
+#[test]
+fn a_checkpoint_can_be_kept_or_dated_before_and_while_it_is_sealed() {
+    let chosen = |expires_ms: Option<i64>, step: usize| {
+        let mut state = cluster();
+        state.level = Level::SIXTH;
+        let mut steps = vec![
+            open_checkpoint("c1", 0),
+            report_noop("c1", "cfg", 1, 140),
+            report_noop("c1", "sh0", 2, 150),
+            report_checkpoint_image("c1", "cfg", 1, 140),
+            report_checkpoint_image("c1", "sh0", 2, 150),
+        ];
+        let choice = Command::UpdateSnapshot {
+            set: member("cfg"),
+            id: snapshot("c1"),
+            keep: true,
+            expires_ms,
+        };
+        steps.insert(step, choice);
+        steps.iter().for_each(|command| drop(done(&mut state, command)));
+        Vec::from_iter(state.snapshots.values().map(|one| (one.keep, one.expires_ms)))
+    };
+
+    let by_schedule = chosen(None, 1);
+    assert!(matches!(by_schedule[..], [(true, Some(_)), (true, Some(_))]));
+    for step in 1..=5 {
+        assert_eq!(chosen(Some(7), step), [(true, Some(7)); 2], "{step}");
+        assert_eq!(chosen(None, step), by_schedule, "{step}");
+    }
 }
 
 #[test]

@@ -49,6 +49,7 @@ pub fn unfinished_snapshot(state: &State, name: &DeploymentName) -> Option<(i64,
 
 fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> SnapshotView {
     let member = |name: &String| ReplicaSetId::new(set.deployment().clone(), name).ok();
+    let chosen = checkpoint.chosen.unwrap_or_default();
     SnapshotView {
         id: id.clone(),
         incarnation: Incarnation(0),
@@ -63,8 +64,8 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         collections: 0,
         reason: checkpoint.reason.clone(),
         tiers: Vec::new(),
-        expires: None,
-        keep: false,
+        expires: chosen.expires_ms.map(rfc3339),
+        keep: chosen.keep,
         kept_because: Vec::new(),
         keep_reasons: Vec::new(),
         damaged: None,

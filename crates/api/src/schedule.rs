@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
+use headwater_cluster::checkpoints::{self, ChosenExpiry};
 use headwater_cluster::retention::RetentionPlan;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, GroomReport, Grooming, Response, State};
-use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Feature, KeyName, Phase, ReplicaSetId, SnapshotId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::{attempt, submit, submit_by};
@@ -35,6 +36,25 @@ pub struct Schedules {
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) status: Arc<StatusViews>,
     pub(crate) snapshots: Arc<Snapshots>,
+}
+
+/// How long a snapshot is kept so far, or those of a checkpoint that is still open.
+fn present_expiry(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Result<ChosenExpiry, RequestError> {
+    if let Some(snapshot) = state.snapshots.get(&(set.clone(), id.clone())) {
+        return Ok(ChosenExpiry {
+            keep: snapshot.keep,
+            expires_ms: snapshot.expires_ms,
+        });
+    }
+
+    let open = checkpoints::open_of(state, set.deployment()).filter(|(open, _)| *open == id);
+    let (_, checkpoint) = open.ok_or_else(|| not_found("snapshot", id))?;
+    if !state.has(Feature::EarlyExpiryChoices) {
+        let message =
+            format!("until every daemon is upgraded, snapshot {id} can be kept or dated only once it is complete");
+        return Err(RequestError::new(RequestErrorKind::Conflict, message));
+    }
+    Ok(checkpoint.chosen.unwrap_or_default())
 }
 
 impl Schedules {
@@ -108,14 +128,13 @@ impl Schedules {
     ) -> Result<SnapshotView, RequestError> {
         let set = self.snapshots.snapshot(name, id).await?.replica_set;
         let state = self.ctx.control.state();
-        let snapshot = state.snapshots.get(&(set.clone(), id.clone()));
-        let snapshot = snapshot.ok_or_else(|| not_found("snapshot", id))?;
+        let present = present_expiry(&state, &set, id)?;
 
         let command = Command::UpdateSnapshot {
             set,
             id: id.clone(),
-            keep: change.keep.unwrap_or(snapshot.keep),
-            expires_ms: change.expires_ms.or(snapshot.expires_ms),
+            keep: change.keep.unwrap_or(present.keep),
+            expires_ms: change.expires_ms.or(present.expires_ms),
         };
         submit_by(&self.ctx, by, command).await?;
         self.snapshots.snapshot(name, id).await

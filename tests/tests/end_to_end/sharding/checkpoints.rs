@@ -84,6 +84,8 @@ async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_a
     let commit = transfer.prepare(&mut router).await?;
     let (id, _) = ask(&headwater).await?;
     until_mode(&mut router, "off").await?;
+    let kept = headwater.json(&["snapshot", "keep", "shop", &id]).await?;
+    ensure!(kept["keep"] == true && kept["complete"] == false, "{kept}");
     headwater.agent()?.kill()?;
     headwater.daemon()?.kill()?;
     ensure!(settings(&mut router).await?.get_str("mode")? == "off");
