@@ -12,12 +12,12 @@ use crate::mutants::{self, Mutant};
 use crate::network::Peer;
 use crate::trace;
 use crate::world::World;
-use crate::{members, names, settings, user_actions};
+use crate::{clock_jump, members, names, settings, trash, user_actions};
 
 /// Starts a task for every kind of fault that the draw contains.
 pub fn start_faults(world: &std::rc::Rc<World>) {
     let chaos = world.parts.draw.chaos;
-    let kinds: [(&'static str, Option<u64>); 22] = [
+    let kinds: [(&'static str, Option<u64>); 24] = [
         ("kill daemon", chaos.kill_daemon),
         ("kill all", chaos.kill_all),
         ("kill agent", chaos.kill_agent),
@@ -40,6 +40,8 @@ pub fn start_faults(world: &std::rc::Rc<World>) {
         ("settings", chaos.settings),
         ("panic", chaos.panic),
         ("lost messages", chaos.lost_messages),
+        ("trash", chaos.trash),
+        ("time server", chaos.time_server),
     ];
     for (kind, every) in kinds {
         let Some(every) = every else { continue };
@@ -174,6 +176,8 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
         "rot disk" => members::rot(world, rng).await,
         "settings" => settings::change(world, rng).await,
         "panic" | "lost messages" => disturb_actors(world, kind, rng).await,
+        "trash" => trash::remove_for_a_while(world, rng).await,
+        "time server" => clock_jump::jump_for_a_while(world, rng).await,
         "resync" => user_actions::random_admin_action(world, rng).await,
         _ => user_actions::some(world, rng).await,
     }

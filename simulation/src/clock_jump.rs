@@ -8,6 +8,7 @@ use headwater_cluster::alerts::AlertKind;
 use headwater_model::{SnapshotId, Ts};
 use headwater_protocol::admin::{At, Timeline};
 use rand::Rng;
+use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use crate::oracle::Violation;
@@ -19,8 +20,23 @@ use crate::{copy, drill, time, trace, user_actions};
 
 /// Longer than either store keeps a snapshot that a user has taken.
 const JUMP_MS: i64 = 100 * 86_400_000;
+/// Longer than the point-in-time window, and than a scheduled snapshot is kept.
+const SMALL_JUMP_MS: i64 = 3 * 86_400_000;
 /// Enough for a recovery image and a round of retention, in both stores.
 const SETTLES: Duration = Duration::from_secs(70);
+
+/// Sets all clocks back or forward by days or months, and corrects them.
+pub async fn jump_for_a_while(world: &World, rng: &mut StdRng) {
+    let by_ms = [-JUMP_MS, -SMALL_JUMP_MS, SMALL_JUMP_MS, JUMP_MS][rng.gen_range(0..4)];
+    trace::mark("all clocks jumped");
+    trace::line(&format!("all clocks jump by {by_ms} ms"));
+    world.time_server_error_ms.set(by_ms);
+    time::jump_all(by_ms);
+
+    sleep(Duration::from_millis(rng.gen_range(1..40_000))).await;
+    trace::line("all clocks are right");
+    time::jump_all(-world.time_server_error_ms.take());
+}
 
 /// Three daemons with a copy. Users drop nothing, so no hold keeps what the retention would not.
 pub fn adapt(draw: &mut Draw) {

@@ -6,23 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_api::Api;
-use headwater_cluster::Retention;
+use headwater_cluster::{CatalogEntry, Retention};
 use headwater_host::Host;
-use headwater_model::{AlertKind, KeyRole, SnapshotId, StoreUri, Ts};
+use headwater_model::{AlertKind, KeyRole, ReplicaSetId, SnapshotId, StoreUri, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::settings::Tuning;
 use headwater_protocol::admin::Timeline;
 use headwater_protocol::copies::CopiedSet;
 use headwater_protocol::internal::ClusterKey;
-use headwater_recovery::{check_store, control_to_read, plan_recovery, scan_store};
+use headwater_recovery::{StoreContents, check_store, control_to_read, plan_recovery, scan_store};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::Objects;
 use headwater_store::ownership;
 use headwater_store::sealed::Keyring;
 use rand::Rng;
 use tokio::sync::{OnceCell, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::http_server::SimulatedServer;
 use crate::names::{DAEMONS, USER_KEY, deployment};
@@ -35,7 +35,7 @@ use crate::store_drill::failed;
 use crate::time::Clock;
 use crate::user::UserRequest;
 use crate::world::World;
-use crate::{cluster_restores, run, time, user_actions};
+use crate::{cluster_restores, drill, run, time, trace, user_actions};
 
 /// The machine that reads the copy, as a command with `--store` does.
 const READER: usize = DAEMONS.len() - 1;
@@ -50,13 +50,17 @@ pub const FAULTS: StoreDraw = StoreDraw {
 /// Enough for a round of retention and a groom, in both stores.
 const SETTLES: Duration = Duration::from_secs(70);
 
-/// Adds the copy. The first store keeps as little as it may, so only what a copy or the trash awaits stays there.
+/// Adds the copy, and keeps a machine free for reading it.
+pub fn add(draw: &mut Draw) {
+    draw.has_copy = true;
+    draw.daemons = draw.daemons.min(READER);
+}
+
+/// The first store keeps as little as it may, so only what a copy or the trash awaits stays there.
 pub fn adapt(draw: &mut Draw) {
-    (draw.has_copy, draw.short_window, draw.deletion_delay_s) = (true, Some(0), Some(20));
-    (draw.daemons, draw.chaos.resync) = (
-        draw.daemons.min(READER),
-        draw.chaos.resync.filter(|_| draw.seed % 4 < 2),
-    );
+    add(draw);
+    (draw.short_window, draw.deletion_delay_s) = (Some(0), Some(20));
+    draw.chaos.resync = draw.chaos.resync.filter(|_| draw.seed % 4 < 2);
 }
 
 fn keeps_all(draw: &Draw) -> bool {
@@ -100,7 +104,8 @@ pub(crate) async fn save(world: &World, copy: &Store) -> Saved {
     (shown(world).await, MemoryObjects::holding(copy.bare().contents()))
 }
 
-async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
+/// Lets the copy fail while the faults last, and returns the states that it has had.
+pub(crate) async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
     let (mut rng, mut saved) = (world.parts.rng("copy"), Vec::new());
     while world.faults.get() && world.parts.oracle.violation().is_none() {
         let (fault, span) = (rng.gen_range(0..8), Duration::from_millis(rng.gen_range(1..25_000)));
@@ -112,6 +117,34 @@ async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
         saved.push(save(world, copy).await);
     }
     saved
+}
+
+/// Ends the faults of the copy. It must then reach the present of the source, and have what it offers.
+pub(crate) async fn catch_up(world: &World, copy: &Store) -> Result<(), Violation> {
+    copy.set_hanging(false);
+    copy.heal();
+    let sets = world.parts.sets();
+    let present = Vec::from_iter(sets.iter().map(|(id, source)| (id, drill::newest(source))));
+
+    let began = Instant::now();
+    loop {
+        // A copy without a point-in-time window advances only with a snapshot.
+        user_actions::snapshot(world, 0).await;
+        sleep(SETTLES / 7).await;
+        let saved = save(world, copy).await;
+        let has_reached = |(id, at): &(&ReplicaSetId, Ts)| {
+            let mut own = saved.0.iter().filter(|set| set.name == **id);
+            own.any(|set| set.problem.is_none() && set.restorable_to.map(Ts::from) >= Some(*at))
+        };
+        if present.iter().all(has_reached) {
+            trace::mark("copy: caught up");
+            return judge(world, saved).await.map(drop);
+        }
+        if began.elapsed() > run::LIVENESS {
+            let what = format!("the copy has not reached {present:?}: {:?}", saved.0);
+            return Err(Violation::Stuck(run::LIVENESS.as_secs(), what));
+        }
+    }
 }
 
 /// Runs the drill.
@@ -225,17 +258,28 @@ async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Whether a recovery may report this loss.
-fn is_excused(loss: &str, is_first_store: bool, just_expired: &[SnapshotId]) -> bool {
-    if is_first_store {
-        // Its catalog follows deletions instead of preceding them.
-        just_expired
-            .iter()
-            .any(|id| loss.starts_with(&format!("snapshot {id} of ")))
-    } else {
-        // The first snapshot after a new initial sync may be on its way.
-        loss.contains("had begun incarnation")
-    }
+/// Whether a recovery from the first store may report this loss. Its catalog follows deletions instead of preceding them.
+fn has_just_expired(loss: &str, just_expired: &[SnapshotId]) -> bool {
+    just_expired
+        .iter()
+        .any(|id| loss.starts_with(&format!("snapshot {id} of ")))
+}
+
+/// Whether a recovery from a copy may report this loss: the first snapshot of a replica set is on its way, or the first after a new
+/// initial sync.
+fn is_on_its_way(loss: &str, found: &StoreContents) -> bool {
+    let catalogs = found.catalogs.iter().filter_map(|(_, catalog)| catalog.as_ref().ok());
+    let listed = Vec::from_iter(
+        catalogs
+            .flat_map(|catalog| &catalog.pieces)
+            .filter_map(|piece| match piece {
+                CatalogEntry::Snapshot { set, .. } => Some(set),
+                _ => None,
+            }),
+    );
+
+    let mut unlisted = found.sets.keys().filter(|set| !listed.contains(set));
+    loss.contains("had begun incarnation") || unlisted.any(|set| loss.starts_with(&format!("the oplog of {set} ")))
 }
 
 /// Serves a store as a command with `--store` does. Fails if a recovery from it would lose anything.
@@ -249,12 +293,14 @@ async fn serve(parts: &Parts, host: Host, life: KillSwitch, objects: Arc<dyn Obj
         .await
         .map_err(failed)?;
     let plan = plan_recovery(&found, host.clock.now_ms()).map_err(failed)?;
-    if let Some(loss) = plan
-        .report
-        .losses
-        .iter()
-        .find(|loss| !is_excused(loss, is_first_store, &just_expired))
-    {
+    let is_excused = |loss: &str| {
+        if is_first_store {
+            has_just_expired(loss, &just_expired)
+        } else {
+            is_on_its_way(loss, &found)
+        }
+    };
+    if let Some(loss) = plan.report.losses.iter().find(|loss| !is_excused(loss)) {
         let store = if is_first_store { "the first store" } else { "the copy" };
         return Err(failed(format!("{store} lacks what it offers: {loss}")));
     }

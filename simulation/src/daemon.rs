@@ -60,7 +60,7 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) async fn main(self, mut host: Host, life: KillSwitch) {
         let of_equipment = self.parts.equipment.get().map(|equipment| &equipment.target);
-        if let Some(server) = self.parts.target.as_ref().or(of_equipment) {
+        if let Some(server) = of_equipment.or(self.parts.target.as_ref()) {
             let random = self.parts.rng(&format!("link {}", self.process));
             host.target_transport = Some(Arc::new(Link::new(
                 server.clone(),
@@ -197,7 +197,7 @@ impl Run {
     /// Small budgets and short intervals, so that a few minutes have every kind of work.
     fn tuned(&self, tuning: Tuning, life: &KillSwitch) -> Tuning {
         let of_equipment = self.parts.equipment.get().map(|equipment| &equipment.copy);
-        let copy = self.parts.copy.iter().chain(of_equipment);
+        let copy = of_equipment.or(self.parts.copy.as_ref()).into_iter();
         let copy = copy.map(|store| store.door(life.clone(), self.process, (self.obstacles(), Service::Copy)));
         Tuning {
             channels: self.parts.pager.as_ref().map(Pager::channels).unwrap_or_default(),

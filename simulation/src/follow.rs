@@ -1,13 +1,13 @@
-//! The drill of a standby. A restore follows the backup through all faults of its seed, while its target holds elections and
-//! loses messages. It must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a
-//! power cut. In another ending, the source loses everything during an outage, and nobody looks for days.
+//! A standby. A restore follows the backup through all faults of its seed, while its target holds elections and loses messages. It
+//! must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a power cut. In the
+//! drill of a loss, the source instead loses everything during an outage, and nobody looks for days.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bson::doc;
-use futures::future::{join, join_all, join3};
+use futures::future::{join, join_all};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, RestoreView};
 use headwater_protocol::follow::{FollowerState, FollowerView, PromotionRequest};
@@ -35,8 +35,8 @@ const OUTAGE: Duration = Duration::from_mins(15);
 /// Four days, which is longer than the point-in-time window, and than a follower keeps its images.
 const STEPS_UNATTENDED: usize = 16;
 
-/// The faults last longer, since the follower begins only after the initial sync.
-pub fn adapt(draw: &mut Draw) {
+/// Adds a target. The faults last longer, since the follower begins only after the initial sync.
+pub fn add(draw: &mut Draw) {
     draw.has_target = true;
     draw.safety_s += 60;
     // A follower needs a point-in-time window.
@@ -45,7 +45,7 @@ pub fn adapt(draw: &mut Draw) {
 
 /// The source is a replica set whose users drop and release nothing themselves.
 pub fn adapt_to_loss(draw: &mut Draw) {
-    adapt(draw);
+    add(draw);
     draw.cluster = None;
     draw.short_window = None;
     draw.snapshot_interval_s = STEP.as_secs();
@@ -53,48 +53,51 @@ pub fn adapt_to_loss(draw: &mut Draw) {
     draw.chaos.user = None;
 }
 
-/// What follows once the follower has caught up.
-#[derive(Clone, Copy, Debug)]
-pub enum Ending {
-    /// A user promotes it.
-    Promotion,
-    /// Every collection is dropped.
-    Loss,
-}
-
-struct Drill<'a> {
+/// The target of a follower, and the user who looks after it.
+pub struct Standby<'a> {
     world: &'a Rc<World>,
     name: DeploymentName,
     target: SharedServer,
     oracle: RefCell<StandbyOracle>,
 }
 
-/// Runs the drill.
-pub async fn drill(world: &Rc<World>, ending: Ending) -> Result<(), Violation> {
-    let drill = Drill {
-        world,
-        name: names::deployment().ok_or_else(|| failed("there is no deployment"))?,
-        target: world.parts.target.clone().ok_or_else(|| failed("there is no target"))?,
-        oracle: RefCell::default(),
-    };
-    let foreign = standby::foreign();
-    let insert = doc! { "insert": &foreign.coll, "documents": [{ "_id": 1 }] };
-    drill.target.lock().answer(&foreign.db, &insert, None);
-
-    let (violation, (), ()) = join3(run::through_faults(world), drill.attend(), drill.disturb_target()).await;
+/// Runs the drill of a loss.
+pub async fn drill_loss(world: &Rc<World>) -> Result<(), Violation> {
+    let standby = Standby::of(world).ok_or_else(|| failed("there is no target"))?;
+    let (violation, ()) = join(run::through_faults(world), standby.through_faults()).await;
     violation.map_or(Ok(()), Err)?;
 
-    let present = world.parts.oracle.sets().iter().map(newest).max();
-    let follower = drill
-        .until("caught up", |follower| follower.at.map(Ts::from) >= present)
-        .await?;
-    match ending {
-        Ending::Promotion => drill.promote(follower.restore).await,
-        Ending::Loss => drill.lose_everything().await,
-    }
+    standby.catch_up().await?;
+    standby.lose_everything().await
 }
 
-impl Drill<'_> {
+impl<'a> Standby<'a> {
+    /// Prepares the target, if the world has one.
+    pub fn of(world: &'a Rc<World>) -> Option<Standby<'a>> {
+        let target = world.parts.target.clone()?;
+        let foreign = standby::foreign();
+        let insert = doc! { "insert": &foreign.coll, "documents": [{ "_id": 1 }] };
+        target.lock().answer(&foreign.db, &insert, None);
+
+        Some(Standby {
+            world,
+            name: names::deployment()?,
+            target,
+            oracle: RefCell::default(),
+        })
+    }
+
+    /// Orders the follower, disturbs its target, and judges every state of that, until the faults end.
+    pub async fn through_faults(&self) {
+        join(self.attend(), self.disturb_target()).await;
+    }
+
+    async fn catch_up(&self) -> Result<FollowerView, Violation> {
+        let present = self.world.parts.oracle.sets().iter().map(newest).max();
+        self.until("caught up", |follower| follower.at.map(Ts::from) >= present)
+            .await
+    }
+
     fn has_faults(&self) -> bool {
         self.world.faults.get() && self.world.parts.oracle.violation().is_none()
     }
@@ -144,8 +147,8 @@ impl Drill<'_> {
         serde_json::from_slice(&body).ok()
     }
 
-    /// Does what a user has to: orders the follower, and accepts the losses that the workload causes. A follower that has
-    /// failed gets no help.
+    /// Does what a user has to: orders the follower, again after its deployment was removed, and accepts the losses that the
+    /// workload causes. A follower that has failed gets no help.
     async fn look(&self, daemon: usize) -> Result<Option<FollowerView>, Violation> {
         let restores = user_actions::ask_for::<Vec<RestoreView>>(self.world, daemon, UserRequest::Restores).await;
         self.judge_history()?;
@@ -159,6 +162,10 @@ impl Drill<'_> {
 
         if let Some(at) = follower.at {
             self.oracle.borrow().shown(at.into())?;
+        }
+        if follower.state == FollowerState::Stopped {
+            trace::mark("standby: continued after the trash");
+            self.request(daemon, UserRequest::Follow(self.name.clone())).await;
         }
         if follower.state == FollowerState::Paused {
             trace::mark("standby: a loss was accepted");
@@ -227,7 +234,9 @@ impl Drill<'_> {
         Ok(())
     }
 
-    async fn promote(&self, restore: u64) -> Result<(), Violation> {
+    /// Waits until the follower has caught up, and promotes it.
+    pub async fn promote(&self) -> Result<(), Violation> {
+        let restore = self.catch_up().await?.restore;
         let world = self.world;
         let mut random = world.parts.rng("promotion");
         let began = Instant::now();
@@ -279,6 +288,7 @@ impl Drill<'_> {
                 "a promotion to {ordered:?} left the target at {resting_at:?}: {promoted:?}"
             )));
         }
+        trace::mark("standby: promoted");
         Ok(())
     }
 }

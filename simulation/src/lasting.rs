@@ -133,8 +133,9 @@ impl<'a> Phase<'a> {
             after: 0,
             late: 0,
         };
+        let new_copy = Store::new(rng.next_u64(), reliable);
         let equipment = parts.equipment.get_or_init(|| Equipment {
-            copy: Store::new(rng.next_u64(), reliable),
+            copy: parts.copy.clone().unwrap_or(new_copy),
             target: SharedServer::default(),
             pager: Default::default(),
             states: Default::default(),
@@ -381,7 +382,7 @@ impl<'a> Phase<'a> {
             assignments.state(&state, &self.name)?;
         }
 
-        // Only the last state of the target is judged here. The drill of the follower judges each.
+        // Only the last state of the target is judged here. `follow.rs` judges each.
         let history = &mut self.equipment.target.lock().history;
         history.drain(..history.len().saturating_sub(1));
         self.world.parts.oracle.violation().map_or(Ok(()), Err)

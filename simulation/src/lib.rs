@@ -7,7 +7,7 @@
 //! * [`mongo`]: the source. [`daemon`], [`agent`]: the production code in its processes, on a [`machine`]; [`http_client`]: its HTTP
 //!   clients; [`http_server`]: its HTTP server. [`user`], [`user_actions`], [`cluster_restores`]: requests of users.
 //! * [`chaos`]: faults; [`members`]: nodes that join and leave; [`settings`] that change; [`bit_rot`]: flipped bits in the store.
-//!   [`lasting`], [`obstacles`]: faults that stay.
+//!   [`mixture`]: further features. [`lasting`], [`obstacles`]: faults that stay.
 //!   [`oracle`]: what must hold all the same. [`mutants`], [`mutants_active`]: mutants that the oracles must find.
 //! * [`trace`]: the log of a run.
 
@@ -45,6 +45,7 @@ pub mod locked_bucket;
 pub mod machine;
 pub mod many_shards;
 pub mod members;
+pub mod mixture;
 pub mod mongo;
 pub mod mutants;
 pub mod mutants_active;

@@ -66,6 +66,11 @@ impl Machine {
         self.rotten.is_some()
     }
 
+    /// How many disks it had before the present one.
+    pub fn disks(&self) -> u64 {
+        self.disks
+    }
+
     /// Whether the daemon still runs the release with feature level 1.
     pub fn is_old(&self) -> bool {
         self.upgrade.0 > 0

@@ -11,6 +11,7 @@ use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
+use simulation::mixture;
 use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants::{self, Mutant};
 use simulation::run::{Drill, Options, Outcome, run};
@@ -54,6 +55,9 @@ struct Flags {
     /// Only the seeds with a sharded cluster
     #[arg(long)]
     sharded: bool,
+    /// Only the seeds that mix features
+    #[arg(long)]
+    mixed: bool,
     /// Without faults
     #[arg(long)]
     lite: bool,
@@ -75,10 +79,7 @@ struct Flags {
     /// Two documents get most updates, and two deployments share a copy that rejects the deletions of one
     #[arg(long, group = "story")]
     skew: bool,
-    /// A restore follows the backup through the faults, and is promoted
-    #[arg(long, group = "story")]
-    follow: bool,
-    /// The same, but every collection is dropped during an outage, and nobody accepts that
+    /// A restore follows the backup, every collection is dropped during an outage, and nobody accepts that
     #[arg(long, group = "story")]
     loss: bool,
     /// Lose agents, the store and daemons, and wait for the notifications
@@ -144,6 +145,7 @@ struct Arguments {
     threads: usize,
     hash: bool,
     sharded: bool,
+    mixed: bool,
     options: Options,
 }
 
@@ -170,7 +172,6 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.clock_jump, Drill::ClockJump),
         (flags.copy, Drill::Copy),
         (flags.skew, Drill::Skew),
-        (flags.follow, Drill::Follow),
         (flags.loss, Drill::Loss),
         (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
@@ -196,6 +197,7 @@ fn arguments(flags: Flags) -> Arguments {
             .map_or(1, usize::from),
         hash: flags.hash,
         sharded: flags.sharded,
+        mixed: flags.mixed,
         options: Options {
             mode: if flags.lite { Mode::Lite } else { Mode::Swarm },
             print: flags.trace,
@@ -264,7 +266,9 @@ fn many(arguments: &Arguments) -> ExitCode {
                     if seed >= arguments.to || until.is_some_and(|until| began.elapsed() >= until) {
                         return;
                     }
-                    if arguments.sharded && ClusterDraw::of(seed).is_none() {
+                    let lacks_cluster = arguments.sharded && ClusterDraw::of(seed).is_none();
+                    let lacks_mixture = arguments.mixed && mixture::of(seed).is_none();
+                    if lacks_cluster || lacks_mixture {
                         continue;
                     }
                     take(run(seed, arguments.options), arguments, &sums);

@@ -423,6 +423,11 @@ impl Oracle {
         inner.applied = Default::default();
     }
 
+    /// Records that backups may expire by a clock that has jumped.
+    pub fn clock_was_accepted(&self) {
+        self.inner.borrow_mut().catalog.is_clock_accepted = true;
+    }
+
     /// Judges what daemons with feature level 1 receive.
     pub fn readable(&self) -> level::Readable {
         self.readable.clone()

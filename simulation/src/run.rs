@@ -11,7 +11,6 @@ use tokio::runtime::{Builder, RngSeed};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use crate::follow::Ending;
 use crate::mongo::Shared;
 use crate::mongo::set::{self, Role};
 use crate::mutants::{self, Mutant};
@@ -22,7 +21,7 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover, follow,
-    lasting, many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill,
+    lasting, many_shards, members, mixture, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill,
     task_faults, thresholds, time, trace, trash, user_actions,
 };
 
@@ -62,8 +61,6 @@ pub enum Drill {
     Copy,
     /// See [`skew`].
     Skew,
-    /// See [`follow`].
-    Follow,
     /// See [`follow`].
     Loss,
     /// See [`alarm`].
@@ -153,7 +150,6 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::ClockJump) => " --clock-jump",
         Some(Drill::Copy) => " --copy",
         Some(Drill::Skew) => " --skew",
-        Some(Drill::Follow) => " --follow",
         Some(Drill::Loss) => " --loss",
         Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
@@ -225,7 +221,6 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::ClockJump) => clock_jump::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Skew) => skew::adapt(&mut draw),
-        Some(Drill::Follow) => follow::adapt(&mut draw),
         Some(Drill::Loss) => follow::adapt_to_loss(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
@@ -236,6 +231,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
         Some(Drill::Days(_)) => calendar::adapt(&mut draw, calendar::Aim::Promises),
         Some(Drill::Costs(_)) => calendar::adapt(&mut draw, calendar::Aim::Costs),
+        None if options.mode == Mode::Swarm => mixture::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -254,8 +250,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::ClockJump) => clock_jump::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Skew) => skew::drill(&world).await,
-        Some(Drill::Follow) => follow::drill(&world, Ending::Promotion).await,
-        Some(Drill::Loss) => follow::drill(&world, Ending::Loss).await,
+        Some(Drill::Loss) => follow::drill_loss(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
@@ -273,7 +268,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
 }
 
 async fn phases(world: &Rc<World>) -> Result<(), Violation> {
-    through_faults(world).await.map_or(Ok(()), Err)?;
+    mixture::through_faults(world).await?;
     rest(world).await?;
     world.parts.oracle.violation().map_or(Ok(()), Err)?;
     lasting::run(world).await

@@ -69,6 +69,10 @@ pub struct Chaos {
     pub panic: Option<u64>,
     /// Messages to actors are lost for a while.
     pub lost_messages: Option<u64>,
+    /// A user removes the deployment, and takes it back from the trash.
+    pub trash: Option<u64>,
+    /// All clocks jump by days or months, and are corrected.
+    pub time_server: Option<u64>,
 }
 
 /// The settings of one daemon. Those of a cluster may differ.
@@ -146,8 +150,10 @@ pub struct Draw {
     pub deletion_delay_s: Option<u64>,
     /// Whether there is a second copy.
     pub has_copy: bool,
-    /// Whether there is a server for a follower. No daemon is old then, since that would allow none.
+    /// Whether there is a server for a follower.
     pub has_target: bool,
+    /// Whether a daemon and the copy return to an earlier state after the faults.
+    pub has_set_backs: bool,
     /// Whether the daemons notify people.
     pub has_channels: bool,
     /// Whether metrics are collected.
@@ -227,6 +233,7 @@ impl Draw {
             deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
             has_copy: false,
             has_target: false,
+            has_set_backs: false,
             has_channels: false,
             metrics: false,
             rot: 0,
@@ -254,6 +261,8 @@ impl Draw {
                 settings: None,
                 panic: None,
                 lost_messages: None,
+                trash: None,
+                time_server: None,
             },
         };
         if wild && rng.gen_bool(0.5) {
@@ -325,7 +334,9 @@ impl Draw {
     /// When the daemon of a machine is upgraded. In a third of the seeds, any number of daemons begin as old ones.
     pub fn upgrade(&self, at: usize) -> Upgrade {
         let mut rng = own(self.seed, &format!("upgrade {at}"));
-        match self.seed % 3 == UPGRADES && !self.has_target && rng.gen_bool(0.7) {
+        // The oldest release has no followers, no trash, and no guard against clocks that jump.
+        let needs_this_release = self.has_target || self.chaos.trash.is_some() || self.chaos.time_server.is_some();
+        match self.seed % 3 == UPGRADES && !needs_this_release && rng.gen_bool(0.7) {
             true => Upgrade(rng.gen_range(1..6)),
             false => Upgrade::default(),
         }
@@ -357,7 +368,8 @@ const SLICES: [u64; 29] = [
     2, 4, 6, 7, 11, 14, 15, 16, 17, 26, 27, 28, 29, 30, 32, 33, 35, 36, 38, 39, 41, 44, 47, 48, 49, 50, 52, 53, 56,
 ];
 
-fn own(seed: u64, name: &str) -> StdRng {
+/// A stream of random numbers for one feature of a seed.
+pub(crate) fn own(seed: u64, name: &str) -> StdRng {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&seed.to_le_bytes()).update(name.as_bytes());
     StdRng::from_seed(*hasher.finalize().as_bytes())

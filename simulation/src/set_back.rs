@@ -29,7 +29,7 @@ use crate::store_drill::{self, failed};
 use crate::time::Clock;
 use crate::user::UserRequest;
 use crate::world::World;
-use crate::{copy, trace, user_actions};
+use crate::{copy, run, trace, user_actions};
 
 /// Enough for a catalog, a transfer to the copy, and a round of retention and of the groom.
 const SETTLES: Duration = Duration::from_secs(40);
@@ -71,6 +71,73 @@ pub fn adapt(draw: &mut Draw) {
     };
 }
 
+/// The volumes as they were at some moment of the faults, to which an ordinary seed sets one daemon and the copy back.
+pub struct EarlierState {
+    volumes: Volumes,
+    /// How many disks each machine had had. An older disk would belong to a node that has left the cluster.
+    disks: Vec<u64>,
+}
+
+impl EarlierState {
+    /// Waits for that moment, if the seed has set-backs.
+    pub async fn remember(world: &World) -> Option<EarlierState> {
+        let draw = &world.parts.draw;
+        if !draw.has_set_backs {
+            return None;
+        }
+
+        let moment_s = world.parts.rng("earlier state").gen_range(20..draw.safety_s);
+        sleep(Duration::from_secs(moment_s)).await;
+        let is_whole = !world.replacing.get() && world.daemons.iter().all(|daemon| !daemon.borrow().is_rotten());
+        is_whole.then(|| EarlierState {
+            volumes: Volumes::of(world),
+            disks: world.daemons.iter().map(|daemon| daemon.borrow().disks()).collect(),
+        })
+    }
+
+    /// The world must be idle: Raft loses entries if a member forgets them before the others have them.
+    pub async fn set_back(self, world: &World) -> Result<(), Violation> {
+        let rng = &mut world.parts.rng("set back");
+        let number = rng.gen_range(0..world.daemons.len());
+        let is_same_node = world.daemons[number].borrow().disks() == self.disks[number];
+        if world.daemons.len() >= 3 && is_same_node {
+            trace::mark("set back: one daemon");
+            trace::line(&format!("{} is set back", DAEMONS[number]));
+            set_back_daemons(world, &self.volumes, Some(number), rng);
+            world.heal();
+            sleep(SETTLES).await;
+            run::converge(world).await.map_or(Ok(()), Err)?;
+        }
+
+        // A copy that was still empty then counts as a wrong volume, and is not reclaimed.
+        let was_written = self.volumes.copy.keys().any(|key| key.starts_with("catalog/"));
+        let Some(copy) = world.parts.copy.as_ref().filter(|_| was_written) else {
+            return Ok(());
+        };
+        trace::mark("set back: the copy");
+        trace::line("the copy is set back");
+        world.parts.oracle.expect_two_histories();
+        copy.set_contents(&self.volumes.copy).await.map_err(failed)?;
+        work(world).await?;
+
+        let is_disputed = |status: &Status| {
+            let mut open = status.open_alerts.iter();
+            open.any(|alert| alert.kind == AlertKind::HistoryDiffers)
+        };
+        until(world, "that the copy was set back", is_disputed).await?;
+        reclaim(world, Some("vault".to_owned())).await?;
+        until(world, "that the copy was reclaimed", |status| !is_disputed(status)).await?;
+        copy::catch_up(world, copy).await
+    }
+}
+
+/// Continues with the copy of this name as it is, or with the first store.
+async fn reclaim(world: &World, copy: Option<String>) -> Result<(), Violation> {
+    let request = UserRequest::Reclaim(ReclaimRequest { copy, force: false });
+    let done = user_actions::ask_for::<Reclaimed>(world, 0, request).await;
+    done.map(drop).ok_or_else(|| failed("the store is not reclaimed"))
+}
+
 /// What a snapshot of every volume has.
 struct Volumes {
     disks: Vec<BTreeMap<Vec<u8>, Vec<u8>>>,
@@ -79,7 +146,8 @@ struct Volumes {
 }
 
 impl Volumes {
-    fn of(world: &World, copy: &Store) -> Volumes {
+    fn of(world: &World) -> Volumes {
+        let copy = world.parts.copy.as_ref();
         Volumes {
             disks: world
                 .daemons
@@ -87,7 +155,7 @@ impl Volumes {
                 .map(|daemon| daemon.borrow().disk.durable())
                 .collect(),
             store: world.parts.oracle.store().bare().contents(),
-            copy: copy.bare().contents(),
+            copy: copy.map(|copy| copy.bare().contents()).unwrap_or_default(),
         }
     }
 }
@@ -190,7 +258,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     store_drill::protect(world).await?;
     let before = [work(world).await?];
     until_copied(world, newest(&source)).await?;
-    let earlier = Volumes::of(world, copy);
+    let earlier = Volumes::of(world);
     let all = [before[0].clone(), work(world).await?];
     until_copied(world, newest(&source)).await?;
     let copied = copy.bare().contents();
@@ -225,7 +293,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
             copy.set_contents(&earlier.copy).await.map_err(failed)?;
         }
         // It knows every marker that the original has written so far.
-        Fault::Clone => clone = Some(start_clone(world, &Volumes::of(world, copy)).await?),
+        Fault::Clone => clone = Some(start_clone(world, &Volumes::of(world)).await?),
     }
     world.heal();
     world.faults.set(true);
@@ -255,12 +323,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     }
 
     if is_disputed {
-        let request = ReclaimRequest {
-            copy: (fault == Fault::Copy).then(|| "vault".to_owned()),
-            force: false,
-        };
-        let done = user_actions::ask_for::<Reclaimed>(world, 0, UserRequest::Reclaim(request)).await;
-        done.ok_or_else(|| failed("the store is not reclaimed"))?;
+        reclaim(world, (fault == Fault::Copy).then(|| "vault".to_owned())).await?;
         pager.until(AlertEvent::End, AlertKind::HistoryDiffers.name()).await?;
     }
     let last = work(world).await?;

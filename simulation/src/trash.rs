@@ -8,6 +8,7 @@ use headwater_protocol::admin::At;
 use headwater_protocol::retention::GroomRequest;
 use headwater_protocol::trash::TrashView;
 use rand::Rng;
+use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use crate::oracle::Violation;
@@ -16,7 +17,7 @@ use crate::store_drill::{self, failed};
 use crate::user::UserRequest;
 use crate::user_actions::{self, ask, ask_for};
 use crate::world::World;
-use crate::{run, time, trace};
+use crate::{chaos, names, run, time, trace};
 
 /// The delay in the drill.
 const DELAY: Duration = Duration::from_secs(200);
@@ -31,6 +32,40 @@ pub async fn take_all_back(world: &World) {
         if matches!(answer, Some((200, _))) && entry.kind == "snapshot" {
             trace::mark("trash: a deleted snapshot was taken back");
         }
+    }
+}
+
+/// Stops and removes the deployment, takes it back, and starts it again. The backup would never catch up otherwise, so the user
+/// insists on the last two steps.
+pub async fn remove_for_a_while(world: &World, rng: &mut StdRng) {
+    let Some(name) = names::deployment().filter(|_| world.is_protected.get()) else {
+        return;
+    };
+    let at = rng.gen_range(0..world.daemons.len());
+    // A deployment without a backup is deleted at once.
+    let snapshots = user_actions::timeline(world, at).await.map(|offered| offered.snapshots);
+    if !snapshots.iter().flatten().any(|snapshot| snapshot.complete) {
+        return;
+    }
+
+    world.was_stopped.set(true);
+    ask(world, at, UserRequest::Active(name.clone(), false)).await;
+    sleep(chaos::span(rng, 5_000)).await;
+    if let Some((200, _)) = ask(world, at, UserRequest::RemoveDeployment(name.clone())).await {
+        trace::mark("trash: the deployment was removed");
+    }
+
+    sleep(chaos::span(rng, 60_000)).await;
+    while !user_actions::start_again(world).await {
+        sleep(Duration::from_millis(700)).await;
+    }
+}
+
+/// Takes the deployment back, if it is in the trash.
+pub async fn take_deployment_back(world: &World) {
+    let trash: TrashView = ask_for(world, 0, UserRequest::Trash).await.unwrap_or_default();
+    for entry in trash.entries.iter().filter(|entry| entry.kind == "deployment") {
+        ask(world, 0, UserRequest::TakeBack(entry.id)).await;
     }
 }
 

@@ -21,7 +21,7 @@ use crate::oracle::window::BrokenOffer;
 use crate::oracle::{Violation, consistency};
 use crate::user::UserRequest;
 use crate::world::World;
-use crate::{cluster_restores, names, trace, user};
+use crate::{cluster_restores, names, trace, trash, user};
 
 /// How long users wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -96,11 +96,13 @@ pub async fn add(world: &World, name: &DeploymentName) {
     }
 }
 
-/// Restarts the deployment, for a user who finds it stopped although it was restarted.
-pub async fn start_again(world: &World) {
-    if let Some(name) = deployment() {
-        ask(world, 0, UserRequest::Active(name, true)).await;
+/// Restarts the deployment, for a user who finds it stopped or removed. Returns whether that has certainly succeeded.
+pub async fn start_again(world: &World) -> bool {
+    let Some(name) = deployment() else { return false };
+    if world.parts.draw.chaos.trash.is_some() {
+        trash::take_deployment_back(world).await;
     }
+    matches!(ask(world, 0, UserRequest::Active(name, true)).await, Some((200, _)))
 }
 
 /// Keeps every snapshot for so many days and the oplog for so many hours. Repeats the request until it succeeds.
@@ -145,6 +147,7 @@ pub async fn snapshot(world: &World, at: usize) -> Option<SnapshotView> {
 
 /// Accepts a clock that has jumped, so that backups expire by it.
 pub async fn accept_clock(world: &World) -> Result<(), Violation> {
+    world.parts.oracle.clock_was_accepted();
     match ask_for::<ClusterView>(world, 0, UserRequest::AcceptClock).await {
         Some(_) => Ok(()),
         None => Err(Violation::Drill("the clock was not accepted".to_owned())),
@@ -357,7 +360,9 @@ pub async fn granted(
     if is_undecided {
         trace::mark("restore: refused, a transaction is undecided");
     }
-    // If the oplog is damaged or an incarnation ended, the entry that decides a transaction may be lost.
+    // If the oplog is damaged or an incarnation ended, the entry that decides a transaction may be lost. The same holds for the saved
+    // state of a store, which a machine outside the cluster reads.
+    let may_be_undecided = may_be_undecided || at >= world.daemons.len();
     if must && !(is_undecided && may_be_undecided) && is_offered_still(world, at, &request).await {
         let request = format!("{request:?}");
         world.parts.oracle.report(BrokenOffer::Refused {

@@ -19,7 +19,7 @@ use crate::oracle::Oracle;
 use crate::parts::Parts;
 use crate::scenario::Draw;
 use crate::store::Store;
-use crate::time::Clock;
+use crate::time::{self, Clock};
 use crate::trace;
 
 /// Creates the source, with its data before the backup begins.
@@ -63,6 +63,8 @@ pub struct World {
     pub was_stopped: std::cell::Cell<bool>,
     /// Whether a node is being replaced.
     pub replacing: std::cell::Cell<bool>,
+    /// By how much all clocks are wrong, until that fault or all faults end.
+    pub time_server_error_ms: std::cell::Cell<i64>,
 }
 
 impl World {
@@ -106,6 +108,7 @@ impl World {
             is_protected: std::cell::Cell::new(false),
             was_stopped: std::cell::Cell::new(false),
             replacing: std::cell::Cell::new(false),
+            time_server_error_ms: std::cell::Cell::new(0),
             parts,
         };
         for daemon in &world.daemons {
@@ -222,6 +225,7 @@ impl World {
         trace::line("the faults are over");
         self.faults.set(false);
         self.parts.network.heal();
+        time::jump_all(-self.time_server_error_ms.take());
         self.parts.health.heal();
         self.parts.oracle.store().heal();
         for source in self.parts.oracle.sets() {

@@ -232,7 +232,7 @@ fn the_mutant_of_tasks_is_found() {
 fn the_mutant_of_standbys_is_found() {
     is_found(
         Mutant::StandbyLosesWrite,
-        Some(Drill::Follow),
+        Some(Drill::Loss),
         "a standby is where it is said to be",
     );
 }
@@ -471,16 +471,6 @@ fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay
         ..SWARM
     };
     none_failed(&all(0..1, drill));
-}
-
-#[test]
-#[ignore = "takes three minutes on every core"]
-fn a_standby_equals_the_source_after_every_step_and_after_its_promotion() {
-    let drill = Some(Drill::Follow);
-    let outcomes = all(0..12, Options { drill, ..SWARM });
-    none_failed(&outcomes);
-    let mark = "target: the transaction of a former owner was aborted";
-    assert!(outcomes.iter().any(|outcome| outcome.summary.marks.contains_key(mark)));
 }
 
 #[test]

@@ -65,19 +65,8 @@ pub enum StateRegression {
     },
 }
 
-/// Whether the snapshot may have expired: a clock has shown its expiry date, no user kept it, and a newer one exists.
-fn may_expire(
-    set: &ReplicaSetId,
-    snapshot: &Snapshot,
-    complete: &BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
-) -> bool {
-    let of = |snapshot: &Snapshot| snapshot.image.as_ref().map(|image| (image.incarnation, image.at));
-    let newer = |other: &Snapshot| of(other) >= of(snapshot);
-    let has_expired = snapshot
-        .expires_ms
-        .is_some_and(|expires_ms| expires_ms <= time::latest_shown_ms());
-    has_expired && !snapshot.keep && complete.iter().any(|((other, _), there)| other == set && newer(there))
-}
+/// A snapshot's dates come from two clocks, which may differ by this much before the product distrusts one.
+const CLOCK_TOLERANCE_MS: i64 = 86_400_000;
 
 /// The newest control state of every daemon.
 #[derive(Debug, Default)]
@@ -89,6 +78,8 @@ pub struct Catalog {
     /// When each snapshot was first seen to have expired, in the time of the simulation.
     expired_ms: BTreeMap<SnapshotId, u64>,
     verified: BTreeSet<(ReplicaSetId, Incarnation, String)>,
+    /// Whether a user has accepted a clock that jumped.
+    pub is_clock_accepted: bool,
     /// Up to where the oplog of each incarnation has expired.
     pub oplog_starts: BTreeMap<(ReplicaSetId, Incarnation), Optime>,
 }
@@ -177,21 +168,50 @@ impl Catalog {
                 self.image(set, image, store)?;
             }
         }
-        let before = self.complete.insert(daemon, complete.clone()).unwrap_or_default();
+        let before = self.complete.remove(&daemon).unwrap_or_default();
+        // A deployment must return from the trash with all that it had.
+        let is_in_trash = |set: &ReplicaSetId| !state.replica_sets.contains_key(set) && !state.trash.is_empty();
+        let in_trash = before.iter().filter(|((set, _), _)| is_in_trash(set));
+        complete.extend(in_trash.map(|(key, snapshot)| (key.clone(), snapshot.clone())));
+        self.complete.insert(daemon, complete.clone());
+
         for ((set, id), snapshot) in before.iter().filter(|(key, _)| !complete.contains_key(*key)) {
-            if !self.may_vanish.contains(id) && !may_expire(set, snapshot, &complete) {
+            if !self.may_vanish.contains(id) && !self.may_expire(set, snapshot, &complete) {
                 return Err(StateRegression::Vanished {
                     set: set.clone(),
                     id: id.clone(),
                 });
             }
-            if may_expire(set, snapshot, &complete) {
+            if self.may_expire(set, snapshot, &complete) {
                 self.expired_ms.entry(id.clone()).or_insert_with(time::elapsed_ms);
             }
             // A daemon that is behind may remove it together with the newer snapshot that allowed it to expire.
             self.may_vanish.insert(id.clone());
         }
         Ok(())
+    }
+
+    /// Whether the snapshot may have expired: its time is over, no user kept it, and a newer one exists.
+    fn may_expire(
+        &self,
+        set: &ReplicaSetId,
+        snapshot: &Snapshot,
+        complete: &BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
+    ) -> bool {
+        let of = |snapshot: &Snapshot| snapshot.image.as_ref().map(|image| (image.incarnation, image.at));
+        let newer = |other: &Snapshot| of(other) >= of(snapshot);
+        let has_newer = complete.iter().any(|((other, _), there)| other == set && newer(there));
+        self.is_over(snapshot) && !snapshot.keep && has_newer
+    }
+
+    /// A clock must have shown the expiry date. However the clocks jump, a snapshot ages at most twice as fast as time passes.
+    fn is_over(&self, snapshot: &Snapshot) -> bool {
+        let Some(expires_ms) = snapshot.expires_ms else {
+            return false;
+        };
+        let life_ms = expires_ms - snapshot.completed_ms.unwrap_or_default().max(snapshot.asked_ms);
+        let greatest_age_ms = 2 * time::elapsed_ms().cast_signed() + CLOCK_TOLERANCE_MS;
+        expires_ms <= time::latest_shown_ms() && (self.is_clock_accepted || life_ms <= greatest_age_ms)
     }
 
     fn image(&mut self, set: &ReplicaSetId, image: &ImageRef, store: &Store) -> Result<(), StateRegression> {

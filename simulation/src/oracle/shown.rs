@@ -14,6 +14,8 @@ const WITHIN_MS: u64 = 10_000;
 const TOLERANCE_S: u32 = 10;
 /// The lag from which on a backup counts as behind.
 const BEHIND_S: u32 = 300;
+/// More than the clocks of a source's servers differ.
+const LONGEST_SKEW_S: u64 = 86_400;
 /// A store that hangs must show within this time.
 const HANG_SHOWS_MS: u64 = 60_000;
 
@@ -79,7 +81,9 @@ impl Shown {
                 continue;
             };
             let lag_s = newest.saturating_sub(tip.t).saturating_sub(TOLERANCE_S);
-            if is_protected && (u64::from(lag_s) > shown_s || lag_s > BEHIND_S) {
+            // No true lag is longer than the world is old. The source's clock has jumped between these two entries.
+            let spans_a_jump = u64::from(lag_s) > now_ms / 1000 + LONGEST_SKEW_S;
+            if is_protected && !spans_a_jump && (u64::from(lag_s) > shown_s || lag_s > BEHIND_S) {
                 return Err(OverstatedStatus::Lag {
                     set: shown.name.clone(),
                     shown_s,
