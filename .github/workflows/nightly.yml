@@ -60,6 +60,7 @@ jobs:
           - restore
           - follow
           - stores
+          - production
           - other
           - large
     runs-on: ubuntu-24.04

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use anyhow::{Context, Result};
 use tokio::net::{TcpListener, TcpStream};
@@ -75,8 +76,11 @@ impl Drop for Firewall {
 }
 
 async fn forward(mut from: TcpStream, port: u16, mut blocked: watch::Receiver<BTreeSet<u32>>) -> Result<()> {
-    let socket = socket_of(from.peer_addr()?.port(), from.local_addr()?.port())?;
-    let shut_out = blocked.wait_for(|blocked| blocked.iter().any(|process| has_socket(*process, &socket)));
+    // The lookup reads all connections of the machine, so it waits until a process is blocked.
+    let ports = (from.peer_addr()?.port(), from.local_addr()?.port());
+    let socket = LazyLock::new(move || socket_of(ports.0, ports.1));
+    let is_caller = |process: &u32| socket.as_ref().is_ok_and(|socket| has_socket(*process, socket));
+    let shut_out = blocked.wait_for(|blocked| blocked.iter().any(is_caller));
 
     let passing = async {
         let mut to = TcpStream::connect(("127.0.0.1", port)).await?;

@@ -24,7 +24,7 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 19] = [
+const PARTS: [(&str, Work); 20] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds", Work::Other(fresh_seeds)),
@@ -45,6 +45,7 @@ const PARTS: [(&str, Work); 19] = [
     ("restore", Work::Ignored("test(/^restore::/)")),
     ("follow", Work::Ignored("test(/^follow::/)")),
     ("stores", Work::Ignored("test(/^(integrity|protection|stores)::/)")),
+    ("production", Work::Ignored("test(/^production::/)")),
     ("other", Work::Ignored("all()")),
     ("large", Work::Other(large)),
 ];

@@ -18,6 +18,7 @@ mod initial_sync;
 mod integrity;
 mod notifications;
 mod operations;
+mod production;
 mod protection;
 mod query_language;
 mod reading;
