@@ -11,6 +11,7 @@ use futures::future::{join, join_all};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, RestoreView};
 use headwater_protocol::follow::{FollowerState, FollowerView, PromotionRequest};
+use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
 use tokio::time::{Instant, sleep};
 
@@ -61,6 +62,26 @@ pub struct Standby<'a> {
     oracle: RefCell<StandbyOracle>,
 }
 
+/// What a daemon tells the user of a follower.
+#[derive(Debug)]
+struct Shown {
+    follower: FollowerView,
+    error: Option<String>,
+}
+
+impl Shown {
+    fn of(restore: RestoreView) -> Option<Shown> {
+        Some(Shown {
+            follower: restore.follower?,
+            error: restore.error,
+        })
+    }
+
+    fn has_stopped_over(&self, reason: &str) -> bool {
+        self.follower.state == FollowerState::Stopped && self.error.iter().any(|error| error.contains(reason))
+    }
+}
+
 /// Runs the drill of a loss.
 pub async fn drill_loss(world: &Rc<World>) -> Result<(), Violation> {
     let standby = Standby::of(world).ok_or_else(|| failed("there is no target"))?;
@@ -94,7 +115,7 @@ impl<'a> Standby<'a> {
 
     async fn catch_up(&self) -> Result<FollowerView, Violation> {
         let present = self.world.parts.oracle.sets().iter().map(newest).max();
-        self.until("caught up", |follower| follower.at.map(Ts::from) >= present)
+        self.until("caught up", |shown| shown.follower.at.map(Ts::from) >= present)
             .await
     }
 
@@ -149,21 +170,22 @@ impl<'a> Standby<'a> {
 
     /// Does what a user has to: orders the follower, again after its deployment was removed, and accepts the losses that the
     /// workload causes. A follower that has failed gets no help.
-    async fn look(&self, daemon: usize) -> Result<Option<FollowerView>, Violation> {
+    async fn look(&self, daemon: usize) -> Result<Option<Shown>, Violation> {
         let restores = user_actions::ask_for::<Vec<RestoreView>>(self.world, daemon, UserRequest::Restores).await;
         self.judge_history()?;
         let Some(restores) = restores else { return Ok(None) };
 
-        let followers = restores.into_iter().filter_map(|restore| restore.follower);
-        let Some(follower) = followers.max_by_key(|follower| follower.restore) else {
+        let followers = restores.into_iter().filter_map(Shown::of);
+        let Some(shown) = followers.max_by_key(|shown| shown.follower.restore) else {
             self.request(daemon, UserRequest::Follow(self.name.clone())).await;
             return Ok(None);
         };
 
+        let follower = &shown.follower;
         if let Some(at) = follower.at {
             self.oracle.borrow().shown(at.into())?;
         }
-        if follower.state == FollowerState::Stopped {
+        if shown.has_stopped_over("was removed") {
             trace::mark("standby: continued after the trash");
             self.request(daemon, UserRequest::Follow(self.name.clone())).await;
         }
@@ -171,14 +193,14 @@ impl<'a> Standby<'a> {
             trace::mark("standby: a loss was accepted");
             self.request(daemon, UserRequest::Resume(follower.restore)).await;
         }
-        Ok(Some(follower))
+        Ok(Some(shown))
     }
 
-    async fn until(&self, what: &str, shows: impl Fn(&FollowerView) -> bool) -> Result<FollowerView, Violation> {
+    async fn until(&self, what: &str, shows: impl Fn(&Shown) -> bool) -> Result<FollowerView, Violation> {
         let began = Instant::now();
         loop {
             match self.look(0).await? {
-                Some(follower) if shows(&follower) => return Ok(follower),
+                Some(shown) if shows(&shown) => return Ok(shown.follower),
                 last if began.elapsed() > LIVENESS => {
                     return Err(Violation::Stuck(
                         LIVENESS.as_secs(),
@@ -234,15 +256,13 @@ impl<'a> Standby<'a> {
         Ok(())
     }
 
-    /// Waits until the follower has caught up, and promotes it.
-    pub async fn promote(&self) -> Result<(), Violation> {
-        let restore = self.catch_up().await?.restore;
+    /// Orders a promotion, and returns its point in time.
+    async fn order_promotion(&self, restore: u64, random: &mut StdRng) -> Result<At, Violation> {
         let world = self.world;
-        let mut random = world.parts.rng("promotion");
         let began = Instant::now();
-        let ordered = loop {
+        loop {
             let timeline = user_actions::timeline(world, 0).await;
-            let earlier = timeline.and_then(|timeline| user_actions::choose(world, &timeline, &mut random));
+            let earlier = timeline.and_then(|timeline| user_actions::choose(world, &timeline, random));
             let at = earlier
                 .filter(|_| world.parts.draw.seed % 2 == 1)
                 .map_or(At::Latest, |(_, at)| at);
@@ -253,30 +273,37 @@ impl<'a> Standby<'a> {
             };
 
             // A cluster does not offer every point in time of its members.
-            if self
-                .request(0, UserRequest::Promote(self.name.clone(), promotion))
-                .await
-                .is_some()
-            {
-                break at;
+            let request = UserRequest::Promote(self.name.clone(), promotion);
+            if self.request(0, request).await.is_some() {
+                return Ok(at);
             }
             if began.elapsed() > LIVENESS {
                 return Err(failed("every promotion was rejected"));
             }
             self.look(0).await?;
             sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the follower has caught up, and promotes it.
+    pub async fn promote(&self) -> Result<(), Violation> {
+        let restore = self.catch_up().await?.restore;
+        let world = self.world;
+        let mut random = world.parts.rng("promotion");
+        let (ordered, promoted) = loop {
+            let ordered = self.order_promotion(restore, &mut random).await?;
+            sleep(Duration::from_millis(random.gen_range(0..1500))).await;
+            let bounce = |daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY);
+            join_all(world.daemons.iter().cloned().map(bounce)).await;
+
+            // Only opening an earlier point in time shows that it lies within a rename or a resharding. The user then chooses another.
+            let is_unusable = |shown: &Shown| ordered != At::Latest && shown.has_stopped_over("is incomplete at");
+            let has_ended = |shown: &Shown| shown.follower.state == FollowerState::Promoted || is_unusable(shown);
+            let follower = self.until("promoted", has_ended).await?;
+            if follower.state == FollowerState::Promoted {
+                break (ordered, follower);
+            }
         };
-
-        sleep(Duration::from_millis(random.gen_range(0..1500))).await;
-        let daemons = world.daemons.iter().cloned();
-        join_all(
-            daemons.map(|daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY)),
-        )
-        .await;
-
-        let promoted = self
-            .until("promoted", |follower| follower.state == FollowerState::Promoted)
-            .await?;
         sleep(AFTERMATH).await;
         self.judge_history()?;
 

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use headwater_agent::AgentSettings;
+use headwater_cluster::followers::{self, Following};
 use headwater_cluster::integrity::CheckState;
-use headwater_cluster::{RestoreState, State, followers};
+use headwater_cluster::{Restore, RestoreState, State};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::admin::AddDeployment;
@@ -343,7 +344,7 @@ impl<'a> Phase<'a> {
         }
 
         let newest = goal.positions.values().max().copied();
-        let has_followed = |state: &State| followers::current(state).any(|(.., following)| following.at > newest);
+        let has_followed = |state: &State| self.followers(state).any(|(.., following)| following.at > newest);
         if !any(&has_followed) {
             let what = "the follower has not advanced".to_owned();
             return undone(what, self.request_for_follower(&states));
@@ -361,11 +362,16 @@ impl<'a> Phase<'a> {
         None
     }
 
+    /// The followers of this phase. The first deployment may have left one that has failed.
+    fn followers<'s>(&'s self, state: &'s State) -> impl Iterator<Item = (u64, &'s Restore, &'s Following)> {
+        followers::current(state).filter(|(_, restore, _)| *restore.replica_set.deployment() == self.name)
+    }
+
     /// Orders the follower, or accepts a loss that the workload has caused. A follower that has failed gets no help.
     fn request_for_follower(&self, states: &[Arc<State>]) -> Option<UserRequest> {
         let mut is_ordered = false;
         for state in states {
-            for (id, restore, following) in followers::current(state) {
+            for (id, restore, following) in self.followers(state) {
                 is_ordered = true;
                 if restore.state == RestoreState::Running && following.pause(id, state, &self.name).is_some() {
                     return Some(UserRequest::Resume(id));
