@@ -156,17 +156,23 @@ async fn rotate(client: &Client, name: Option<&DeploymentName>) -> Outcome<Vec<R
         }
     }
 
+    candidates.retain(|(_, deployment, _)| name.is_none_or(|name| name == deployment));
+
     let mut rotated = Vec::new();
+    let mut first_error = None;
     for (path, deployment, in_trash) in candidates {
-        if name.is_none_or(|name| *name == deployment) {
-            let now = client.post_empty(&format!("{path}/rewrap")).await?;
-            rotated.push(Rotated {
+        match client.post_empty(&format!("{path}/rewrap")).await {
+            Ok(now) => rotated.push(Rotated {
                 deployment,
                 in_trash,
                 now,
-            });
+            }),
+            Err(error) if error.is_unanswered => return Err(error),
+            // The daemons finish only the rotations that have begun, so an error must not keep the others from beginning.
+            Err(error) => _ = first_error.get_or_insert(error),
         }
     }
+    first_error.map_or(Ok(()), Err)?;
 
     if let Some(name) = name
         && rotated.is_empty()

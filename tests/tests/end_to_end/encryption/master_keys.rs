@@ -185,6 +185,8 @@ async fn a_rotation_that_the_store_interrupts_keeps_the_old_key_listed_and_finis
         .with_env("HEADWATER_ENCRYPTION_MASTER_KEY_FILE", &keys.display().to_string())
         .with_store(&s3::uri(front.port(), "p"));
     protect(&mut headwater, &source).await?;
+    let add = ["deployment", "add", "later", "--uri", &source.uri(), "--encrypt"];
+    headwater.json(&add).await?;
 
     std::fs::write(&keys, format!("{second}{first}"))?;
     is_full.store(true, Ordering::Relaxed);
