@@ -19,7 +19,7 @@ const MEMORY_GROWTH_MAX: f64 = 1.15;
 const OBJECTS_MAX: [(&str, usize); 3] = [
     // Snapshots of the last two minutes, the one at which the window begins, and recovery images; two objects for each.
     ("images", 30),
-    ("packs", 30),
+    ("blocks", 30),
     // 1024 slices are merged at once, 256 newer ones stay, and 120 arrive between two merges.
     ("oplog", 1500),
 ];
