@@ -199,7 +199,7 @@ impl KnownAgents {
             }
             let mut own = faults.iter().filter(|fault| fault.deployment == *name).peekable();
             if own.peek().is_some() {
-                let problems = own.filter_map(|fault| self.problem_of(state, fault, deployment.created_ms));
+                let problems = own.filter_map(|fault| self.problem_of(state, fault));
                 return Some((name, problems.collect()));
             }
             if state.sets_of(name).next().is_some() {
@@ -242,10 +242,11 @@ impl KnownAgents {
         sharding::rejection(state, report)
     }
 
-    fn problem_of(&self, state: &State, fault: &DeploymentProblem, created_ms: i64) -> Option<AgentProblem> {
+    fn problem_of(&self, state: &State, fault: &DeploymentProblem) -> Option<AgentProblem> {
         let stream = stream_of(fault);
         let reported = self.agents.values().filter_map(|agent| agent.faults_since.get(&stream));
-        let since_ms = reported.min().map(|since_ms| created_ms.max(*since_ms));
+        // Only this node's clock counts: a start in the future, by the clock of another, would keep the alert from opening.
+        let since_ms = reported.min().copied();
         let mut problem = health::stream_problem(&fault.fault, since_ms)?;
 
         let was_reached = |member: &String| state.sets_of(&fault.deployment).any(|set| set.set() == member);

@@ -82,9 +82,10 @@ impl HealthInputs<'_> {
                 let unknown = if silence > REPORTS_WITHIN { silence.as_secs() } else { 0 };
                 Some(u64::from(newest.ts.seconds().saturating_sub(tip_s)) + unknown)
             }
-            // After a restart of this daemon no report has come yet, so only the clocks can show the lag.
+            // After a restart of this daemon no report has come yet, so only the clocks can show the lag. The source's may be ahead.
             None if self.silence(self.owned) >= FOUND_WITHIN => {
-                Some(u64::try_from(self.now_ms / 1000 - i64::from(tip_s)).unwrap_or(0))
+                let by_clocks = u64::try_from(self.now_ms / 1000 - i64::from(tip_s)).unwrap_or(0);
+                Some(by_clocks.max(self.silence(self.owned).as_secs()))
             }
             None => None,
         }
@@ -344,6 +345,11 @@ mod tests {
         };
         assert_eq!(restarted(1).lag_s(), None);
         assert_eq!(restarted(10).lag_s(), Some(100));
+        let in_the_future = HealthInputs {
+            tip: at(-7200),
+            ..restarted(400)
+        };
+        assert_eq!(in_the_future.lag_s(), Some(400));
         // The clocks of this daemon and of the source do not matter while an agent is heard.
         let mut ahead = report(now, 0);
         ahead.source_newest = at(-7200);
