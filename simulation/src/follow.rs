@@ -296,8 +296,12 @@ impl<'a> Standby<'a> {
             let bounce = |daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY);
             join_all(world.daemons.iter().cloned().map(bounce)).await;
 
-            // Only opening an earlier point in time shows that it lies within a rename or a resharding. The user then chooses another.
-            let is_unusable = |shown: &Shown| ordered != At::Latest && shown.has_stopped_over("is incomplete at");
+            // Only opening an earlier point in time shows that it lies within a rename, a resharding or a transaction that its
+            // incarnation has never decided. The user then chooses another.
+            let is_unusable = |shown: &Shown| {
+                let reasons = ["is incomplete at", "the nearest restorable point in time is"];
+                ordered != At::Latest && reasons.iter().any(|reason| shown.has_stopped_over(reason))
+            };
             let has_ended = |shown: &Shown| shown.follower.state == FollowerState::Promoted || is_unusable(shown);
             let follower = self.until("promoted", has_ended).await?;
             if follower.state == FollowerState::Promoted {

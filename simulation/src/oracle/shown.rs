@@ -1,8 +1,8 @@
 //! Checks that a backup that is shown as protected is up to date, and has a store that answers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use headwater_model::{BackupState, ReplicaSetId};
+use headwater_model::{BackupState, ReplicaSetId, Ts};
 use headwater_protocol::admin::Status;
 
 use crate::mongo::Shared;
@@ -14,8 +14,6 @@ const WITHIN_MS: u64 = 10_000;
 const TOLERANCE_S: u32 = 10;
 /// The lag from which on a backup counts as behind.
 const BEHIND_S: u32 = 300;
-/// More than the clocks of a source's servers differ.
-const LONGEST_SKEW_S: u64 = 86_400;
 /// A store that hangs must show within this time.
 const HANG_SHOWS_MS: u64 = 60_000;
 
@@ -37,9 +35,9 @@ pub enum OverstatedStatus {
     Store(ReplicaSetId),
 }
 
-/// The times of the newest entries of the source's replica sets, by name, at recent moments.
+/// The newest entries of the source's replica sets, by name, at each moment at which a status has arrived.
 #[derive(Debug, Default)]
-pub struct Shown(VecDeque<(u64, BTreeMap<String, u32>)>);
+pub struct Shown(Vec<(u64, BTreeMap<String, Ts>)>);
 
 impl Shown {
     /// Judges a status that was asked for when the store had hung for so long.
@@ -63,16 +61,14 @@ impl Shown {
     ) -> Result<(), OverstatedStatus> {
         let newest = source.iter().map(|of| {
             let of = set::lock(of);
-            (of.name.clone(), of.oplog.position(of.oplog.count()).ts.seconds())
+            (of.name.clone(), of.oplog.position(of.oplog.count()).ts)
         });
-        self.0.push_back((now_ms, newest.collect()));
+        self.0.push((now_ms, newest.collect()));
         let until_ms = asked_ms.saturating_sub(WITHIN_MS);
-        while self.0.get(1).is_some_and(|(at, _)| *at <= until_ms) {
-            self.0.pop_front();
-        }
-        let Some((_, then)) = self.0.front().filter(|(at, _)| *at <= until_ms) else {
+        let Some((then_ms, then)) = self.0.iter().rfind(|(at, _)| *at <= until_ms) else {
             return Ok(());
         };
+
         for shown in &status.replica_sets {
             let is_protected = shown.state == Some(BackupState::Protected);
             // A daemon that has just started does not know the lag yet, and shows none.
@@ -80,10 +76,12 @@ impl Shown {
             else {
                 continue;
             };
-            let lag_s = newest.saturating_sub(tip.t).saturating_sub(TOLERANCE_S);
-            // No true lag is longer than the world is old. The source's clock has jumped between these two entries.
-            let spans_a_jump = u64::from(lag_s) > now_ms / 1000 + LONGEST_SKEW_S;
-            if is_protected && !spans_a_jump && (u64::from(lag_s) > shown_s || lag_s > BEHIND_S) {
+            let by_source_s = newest.seconds().saturating_sub(tip.t);
+            // The source's clock may have jumped between the two entries. No lag is longer than the time that has really passed.
+            let passed_ms = then_ms.saturating_sub(self.last_level_ms(shown.name.set(), tip.into()));
+            let passed_s = u32::try_from(passed_ms / 1000).unwrap_or(u32::MAX);
+            let lag_s = by_source_s.min(passed_s).saturating_sub(TOLERANCE_S);
+            if is_protected && (u64::from(lag_s) > shown_s || lag_s > BEHIND_S) {
                 return Err(OverstatedStatus::Lag {
                     set: shown.name.clone(),
                     shown_s,
@@ -92,5 +90,12 @@ impl Shown {
             }
         }
         Ok(())
+    }
+
+    /// The last known moment at which a replica set of the source had nothing after `tip`.
+    fn last_level_ms(&self, set: &str, tip: Ts) -> u64 {
+        let is_level = |newest: &BTreeMap<String, Ts>| newest.get(set).is_some_and(|newest| *newest <= tip);
+        let last = self.0.iter().rfind(|(_, newest)| is_level(newest));
+        last.map_or(0, |(at_ms, _)| *at_ms)
     }
 }
