@@ -74,19 +74,17 @@ pub fn run(tiers: &[Tier]) -> Result<()> {
         }
     }
 
-    // The demo and the browser leave half of the processor idle.
-    let in_browser = || if second { crate::console::test(false) } else { Ok(()) };
-    let beside_browser = || {
-        if first {
-            demo::play()?;
-        }
-        if second {
+    if first {
+        demo::play()?;
+    }
+    if second {
+        // The browser leaves half of the processor idle.
+        let beside_browser = || {
             crate::api::schemas().run()?;
-            cargo(&["test", "--workspace", "--doc"]).run()?;
-        }
-        Ok(())
-    };
-    side_by_side(in_browser, beside_browser)?;
+            cargo(&["test", "--workspace", "--doc"]).run()
+        };
+        side_by_side(|| crate::console::test(false), beside_browser)?;
+    }
 
     if tiers.contains(&Tier::Matrix) {
         crate::matrix::run(&[])?;

@@ -197,7 +197,7 @@ async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, 
         let mut undo = format!("undo {} --yes", advised.replace("URI", uri));
 
         // If a slow machine holds the views up, they look unusual too. The operator then says that they were no mistake.
-        for line in found.lines().filter(|line| line.contains("updates of views")) {
+        for line in found.lines().filter(|line| line.contains(" of views in ")) {
             if let ["left", "row", id, ..] = Vec::from_iter(line.split_whitespace())[..] {
                 undo += &format!(" --except-row {}", id.trim_end_matches(':'));
             }
