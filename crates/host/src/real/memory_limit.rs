@@ -35,9 +35,19 @@ fn lowest_limit(mount: &Path, memberships: &str) -> Option<usize> {
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
             let directory = mount.join(controllers).join(group);
             limits.extend(files.iter().filter_map(|file| number_in(&directory.join(file))));
+            limits.extend(inherited_limit(&directory));
         }
     }
     limits.into_iter().min()
+}
+
+/// A container of version 1 sees no group above its own. Their limit, such as that of a task of Amazon ECS, shows only here.
+fn inherited_limit(directory: &Path) -> Option<usize> {
+    let figures = fs::read_to_string(directory.join("memory.stat")).ok()?;
+    let limit = figures
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?;
+    limit.trim().parse().ok()
 }
 
 fn number_in(file: &Path) -> Option<usize> {
@@ -72,5 +82,11 @@ mod tests {
 
         let container = [("memory/memory.limit_in_bytes", "700")];
         assert_eq!(limit("5:cpu:/\n4:memory:/docker/1f\n0::/", &container), Some(700));
+
+        let in_a_task = [
+            container[0],
+            ("memory/memory.stat", "cache 0\nhierarchical_memory_limit 300\n"),
+        ];
+        assert_eq!(limit("4:memory:/ecs/task/1f", &in_a_task), Some(300));
     }
 }
