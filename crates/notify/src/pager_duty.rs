@@ -16,6 +16,8 @@ use super::text::{one_line, truncated};
 const SUMMARY_MAX_CHARS: usize = 1024;
 /// Longest deduplication key, in characters; PagerDuty rejects longer ones.
 const DEDUP_KEY_MAX_CHARS: usize = 255;
+/// How much of an error in plain text is shown. Those of PagerDuty have a few words.
+const PLAIN_ERROR_MAX_CHARS: usize = 200;
 
 /// The channel for PagerDuty.
 pub struct PagerDuty {
@@ -99,8 +101,12 @@ struct Rejection {
 }
 
 fn explain(answer: &Answer) -> String {
-    let rejection: Rejection = serde_json::from_str(&answer.text).unwrap_or_default();
-    let reasons = [vec![rejection.message], rejection.errors].concat();
+    let reasons = match serde_json::from_str(&answer.text) {
+        Ok(Rejection { message, errors }) => [vec![message], errors].concat(),
+        // The page of a proxy says no more than its status.
+        Err(_) if answer.text.trim_start().starts_with('<') => Vec::new(),
+        Err(_) => vec![truncated(&answer.text, PLAIN_ERROR_MAX_CHARS)],
+    };
     let reasons: Vec<_> = reasons
         .iter()
         .map(|reason| one_line(reason))
@@ -113,7 +119,7 @@ fn explain(answer: &Answer) -> String {
     } else {
         format!("it answered {}, {reasons}", answer.status)
     };
-    if answer.status == 403 || reasons.contains("routing_key") {
+    if answer.status == 403 || reasons.replace('_', " ").contains("routing key") {
         format!("{error}: copy the integration key of an \"Events API V2\" integration to alerts.pagerDutyKey")
     } else {
         error
@@ -219,6 +225,11 @@ mod tests {
             "{error}"
         );
         assert!(error.contains("alerts.pagerDutyKey"), "{error}");
+        let error = explain(&Answer::new(StatusCode::BAD_REQUEST, "Invalid routing key\n"));
+        assert!(
+            error.contains("Request, Invalid routing key: copy the integration key"),
+            "{error}"
+        );
         let error = explain(&Answer::new(StatusCode::BAD_GATEWAY, "<html>"));
         assert_eq!(error, "it answered 502 Bad Gateway");
     }
