@@ -9,8 +9,8 @@ use crate::source::{Member, SourceError};
 
 /// The schema of users and roles since MongoDB 3.0.
 const AUTH_SCHEMA: i32 = 5;
-/// Servers of this series no longer record that schema.
-const NO_AUTH_SCHEMA_SINCE: (u32, u32) = (8, 3);
+/// Servers from this series on no longer record that schema.
+const NO_AUTH_SCHEMA_SINCE: (u32, u32) = (8, 1);
 /// A read that waits for a cluster time can be blocked by a prepared document, so it stops after this time.
 pub(super) const BARRIER_TIMEOUT_MS: i64 = 10_000;
 
