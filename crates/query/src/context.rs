@@ -14,6 +14,21 @@ use crate::expression::{Expression, Scope, variable_name};
 use crate::owned::Value;
 use crate::{Collation, Filter, value};
 
+/// The newest release of MongoDB whose changes to queries are followed.
+const NEWEST_KNOWN: (u32, u32) = (9, 0);
+
+/// A warning if a source of this version, as in `buildInfo.version`, may answer queries by rules that are not known here.
+pub fn unknown_rules_warning(version: &str) -> Option<String> {
+    let parsed: SourceVersion = version.parse().ok()?;
+    let (major, minor) = NEWEST_KNOWN;
+    ((parsed.major, parsed.minor) > NEWEST_KNOWN).then(|| {
+        format!(
+            "the source runs MongoDB {version}, and filters follow the rules of {major}.{minor}, so they may match other documents \
+             than there; check the result, or upgrade Headwater"
+        )
+    })
+}
+
 /// The surroundings of a query. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Context {

@@ -81,8 +81,17 @@ pub(crate) enum Clause {
     And(Vec<Clause>),
     Or(Vec<Clause>),
     Nor(Vec<Clause>),
-    Field(Vec<String>, Condition),
+    Field(Vec<String>, Condition, DeadEnd),
     Expression(Expression, Context),
+}
+
+/// What a path finds that ends early within an array: in an empty one, or at an element that is no document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeadEnd {
+    /// No value, up to MongoDB 8.3.
+    Nothing,
+    /// A missing field, which equals null, from 9.0 on.
+    Missing,
 }
 
 impl Clause {
@@ -95,9 +104,16 @@ impl Clause {
             Clause::Expression(expression, context) => {
                 Scope::new(Value::new(kind::DOCUMENT, document.to_vec()), context).holds(expression)
             }
-            Clause::Field(path, condition) => {
+            &Clause::Field(ref path, ref condition, dead_end) => {
                 let reached = path::follow(document, path)?;
-                condition.holds(&|predicate| Search { predicate, collation }.matches_at(reached))
+                condition.holds(&|predicate| {
+                    Search {
+                        predicate,
+                        collation,
+                        dead_end,
+                    }
+                    .matches_at(reached)
+                })
             }
         }
     }
@@ -155,6 +171,7 @@ impl ElementMatch {
 struct Search<'a> {
     predicate: &'a Predicate,
     collation: &'a Collation,
+    dead_end: DeadEnd,
 }
 
 impl Search<'_> {
@@ -178,6 +195,9 @@ impl Search<'_> {
     /// Continues a path in an array. Its next part can name a field of the elements or a position: `a.0` finds the 7 both in
     /// `{a: [{"0": 7}]}` and in `{a: [7]}`.
     fn matches_in_array(&self, array: &[u8], path: &[String]) -> Result<bool> {
+        if self.dead_end == DeadEnd::Missing && self.predicate.holds_for_missing() && has_dead_end(array, path)? {
+            return Ok(true);
+        }
         any(raw::elements(array), |element| {
             let element = element?;
             if element.kind == kind::DOCUMENT && self.matches_at(path::follow(element.value, path)?)? {
@@ -193,5 +213,19 @@ impl Search<'_> {
                 _ => Ok(false),
             }
         })
+    }
+}
+
+/// Whether a path cannot go on in an array itself, or in one of its elements. A position concerns only its own element.
+fn has_dead_end(array: &[u8], path: &[String]) -> Result<bool> {
+    match path {
+        [position, rest @ ..] if position.parse::<u32>().is_ok() => {
+            let element = raw::find(array, position)?;
+            Ok(element.is_none_or(|element| !rest.is_empty() && value::container(element).is_none()))
+        }
+        _ => {
+            Ok(array == raw::EMPTY_DOCUMENT
+                || any(raw::elements(array), |element| Ok(element?.kind != kind::DOCUMENT))?)
+        }
     }
 }

@@ -30,7 +30,7 @@ mod sorted;
 mod value;
 
 pub use collation::Collation;
-pub use context::Context;
+pub use context::{Context, unknown_rules_warning};
 pub use error::{QueryError, REAL_SERVER};
 pub use filter::{Filter, KeyRange};
 pub use interrupt::Interrupt;

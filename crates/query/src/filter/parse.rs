@@ -15,7 +15,7 @@ use headwater_oplog::raw::{self, Element, kind};
 
 use super::arguments;
 use super::predicate::{Comparison, Predicate, Set};
-use super::{Clause, Condition, ElementMatch};
+use super::{Clause, Condition, DeadEnd, ElementMatch};
 use crate::collation::Bounds;
 use crate::error::{ON_A_SERVER, Result, check_limit, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
@@ -84,8 +84,10 @@ impl<'a> Parser<'a> {
                         "a document: write {field: {$operator: value}}, $and, $or or $nor",
                     ));
                 }
-                name if has_operators(field)? => Clause::Field(path::parse(name)?, self.operators(field.value)?),
-                name => Clause::Field(path::parse(name)?, self.one_of(&[field])?),
+                name if has_operators(field)? => {
+                    Clause::Field(path::parse(name)?, self.operators(field.value)?, self.dead_end())
+                }
+                name => Clause::Field(path::parse(name)?, self.one_of(&[field])?, self.dead_end()),
             });
         }
         Ok(Clause::And(clauses))
@@ -226,6 +228,14 @@ impl<'a> Parser<'a> {
 
     fn null_matches_undefined(&self) -> bool {
         !self.context.is_version_at_least(8, 0)
+    }
+
+    fn dead_end(&self) -> DeadEnd {
+        if self.context.is_version_at_least(9, 0) {
+            DeadEnd::Missing
+        } else {
+            DeadEnd::Nothing
+        }
     }
 
     /// The key by which a value is compared under the collation.

@@ -48,7 +48,7 @@ pub fn of_clause(clause: &Clause, collation: &Collation) -> Vec<KeyRange> {
     match clause {
         Clause::And(clauses) => intersection(clauses.iter().map(ranges)),
         Clause::Or(clauses) => union(clauses.iter().flat_map(ranges)),
-        Clause::Field(path, condition) if path == &["_id"] => of_condition(condition, collation),
+        Clause::Field(path, condition, _) if path == &["_id"] => of_condition(condition, collation),
         _ => vec![KeyRange::ALL],
     }
 }

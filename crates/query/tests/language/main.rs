@@ -6,3 +6,4 @@ mod any_input;
 mod ranges;
 mod refusals;
 mod shell;
+mod versions;
