@@ -4,6 +4,7 @@ mod copies;
 mod feature;
 mod followers;
 mod history;
+mod stored;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +15,6 @@ use headwater_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::codec::format_1::shapes;
-use crate::codec::{Shape, Stored};
 use crate::records::alerts::AlertKind;
 use crate::records::audit::AuditEntry;
 use crate::records::balancer::BalancerStep;
@@ -32,7 +31,7 @@ use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ImageRef;
 pub use crate::records::response::{RejectionKind, Response};
-pub use crate::records::restores::{PinnedImage, RestoreProgress, VerifiedRestore};
+pub use crate::records::restores::{CursorPiece, PinnedImage, RestoreProgress, VerifiedRestore};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
@@ -692,9 +691,6 @@ pub enum Command {
     RecordDrill { name: DeploymentName, event: DrillEvent },
     /// Records that the store has this revision of the data key of a directory.
     FinishRotation { directory: DeploymentName, revision: u64 },
-}
-
-impl Stored for Command {
-    const WHAT: &'static str = "command";
-    const SHAPE: &'static Shape = &shapes::COMMAND;
+    /// Adds a piece that the next cursor of a restore will name.
+    SaveCursorPiece { id: u64, epoch: Epoch, piece: CursorPiece },
 }

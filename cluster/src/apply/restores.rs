@@ -13,7 +13,9 @@ use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
 use crate::records::followers::Following;
 use crate::records::response::{Answer, RejectionKind, Response};
-use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, VerifiedRestore, shorten_all};
+use crate::records::restores::{
+    CursorPiece, PinnedImage, Restore, RestoreProgress, RestoreState, VerifiedRestore, shorten_all,
+};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -67,6 +69,7 @@ pub(crate) fn create(
         ended_ms: None,
         created_ms,
         cursor_json: String::new(),
+        cursor_pieces: BTreeMap::new(),
         read_back_json: None,
         following: following.cloned(),
         uses: uses
@@ -171,6 +174,11 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
         );
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+    // A report that has arrived late may name pieces that a newer cursor has replaced.
+    if CursorPiece::names_in(&progress.cursor_json).any(|name| !restore.cursor_pieces.contains_key(name)) {
+        let message = format!("restore {id} lacks a piece of that cursor");
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
+    }
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
 
@@ -196,10 +204,38 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     } else {
         ""
     };
-    cursor.clone_into(&mut restore.cursor_json);
+    restore.set_cursor(cursor);
     if can_resume {
         forget_old_cursors(state);
     }
+    Ok(Response::Done)
+}
+
+/// Adds a piece of the next cursor. The report that names all its pieces then replaces the cursor at once.
+pub(crate) fn save_cursor_piece(state: &mut State, id: u64, epoch: Epoch, piece: &CursorPiece) -> Answer {
+    let restore = find(state, id)?;
+    if restore.state != RestoreState::Running {
+        return Err(already_ended(id));
+    }
+    let set = restore.replica_set.clone();
+    check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
+
+    let all = state.restores.values().flat_map(|restore| &restore.cursor_pieces);
+    let bytes: usize = all
+        .chain([(&piece.name, &piece.text)])
+        .map(|(name, text)| name.len() + text.len())
+        .sum();
+    if bytes > limits::CURSOR_PIECES_MAX_BYTES {
+        let message = format!(
+            "the cursors of all restores have at most {} bytes",
+            limits::CURSOR_PIECES_MAX_BYTES
+        );
+        return Err(Response::refused(RejectionKind::Limit, message));
+    }
+
+    find(state, id)?
+        .cursor_pieces
+        .insert(piece.name.clone(), piece.text.clone());
     Ok(Response::Done)
 }
 
@@ -261,7 +297,7 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
         RestoreState::Running => {
             restore.state = RestoreState::Cancelled;
             restore.ended_ms = ended_ms;
-            restore.cursor_json.clear();
+            restore.set_cursor("");
             Ok(Response::Done)
         }
         // A failed follower can be cancelled, which ends its alert.
@@ -302,7 +338,7 @@ fn forget_old_cursors(state: &mut State) {
 
     for _ in limits::RESTORES_RESUMABLE..cursors {
         if let Some(restore) = eviction_victim(state, has_cursor).and_then(|id| state.restores.get_mut(&id)) {
-            restore.cursor_json.clear();
+            restore.set_cursor("");
         }
     }
 }

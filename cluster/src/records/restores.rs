@@ -1,6 +1,6 @@
 //! Restores: waiting, running or ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{ReplicaSetId, Ts, limits};
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,9 @@ pub struct Restore {
     pub ended_ms: Option<i64>,
     /// Where to continue after a crash, for the node that carries the restore out.
     pub cursor_json: String,
+    /// The texts of a cursor that is too long for one command, by their names. From level 6 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cursor_pieces: BTreeMap<String, String>,
     /// The images with which it begins. They and the oplog after them are kept while the restore runs.
     pub uses: BTreeMap<ReplicaSetId, ImageRef>,
     /// What it found when it read its target back, for users. From level 5 on.
@@ -101,6 +104,35 @@ pub struct Restore {
     /// Present if it follows the backup. From level 5 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub following: Option<Following>,
+}
+
+/// A part of the text of a long cursor. Its name is a hash, so a piece that has not changed is not sent again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CursorPiece {
+    /// Its name.
+    pub name: String,
+    /// Its text.
+    pub text: String,
+}
+
+impl CursorPiece {
+    /// How a `cursor_json` begins that only names its pieces.
+    const LIST: &str = "in pieces:";
+    /// How the name of a piece begins that has a part of long rules, which a full store has rejected. It stays while the restore runs
+    /// or has a cursor.
+    pub const OF_RULES: &str = "rules:";
+
+    /// The `cursor_json` of a cursor that consists of these pieces.
+    pub fn list(pieces: &[CursorPiece]) -> String {
+        let names = Vec::from_iter(pieces.iter().map(|piece| piece.name.as_str()));
+        format!("{}{}", CursorPiece::LIST, names.join(","))
+    }
+
+    /// The names in such a list, in their order; none for any other cursor.
+    pub fn names_in(cursor_json: &str) -> impl Iterator<Item = &str> {
+        let list = cursor_json.strip_prefix(CursorPiece::LIST);
+        list.into_iter().flat_map(|list| list.split(','))
+    }
 }
 
 /// A restore that has read its target back. This record outlasts that of the restore.
@@ -125,6 +157,18 @@ impl Restore {
     pub fn pinned<'a>(&'a self, set: &ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> + use<'a> {
         let ahead = self.following.as_ref().and_then(|following| following.ahead.get(set));
         self.uses.get(set).into_iter().chain(ahead)
+    }
+
+    /// Replaces the cursor, and forgets the pieces that the new one does not name. While it stays, those of the next may arrive.
+    pub(crate) fn set_cursor(&mut self, cursor_json: &str) {
+        if cursor_json != self.cursor_json || self.state != RestoreState::Running {
+            let named = BTreeSet::from_iter(CursorPiece::names_in(cursor_json));
+            let needs_rules = self.state == RestoreState::Running || !cursor_json.is_empty();
+            self.cursor_pieces.retain(|name, _| {
+                named.contains(name.as_str()) || needs_rules && name.starts_with(CursorPiece::OF_RULES)
+            });
+            cursor_json.clone_into(&mut self.cursor_json);
+        }
     }
 
     /// The present progress, which its owner changes and reports.

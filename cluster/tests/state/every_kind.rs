@@ -268,6 +268,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             directory: deployment(),
             revision: 2,
         },
+        crate::restores::piece("a"),
         crate::drills::begun(1),
         crate::drills::ended(5, Some("it is too old")),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
@@ -366,10 +367,11 @@ fn name(command: &Command) -> &'static str {
         Command::Follow(_) => NAMES[80],
         Command::RecordDrill { .. } => NAMES[81],
         Command::FinishRotation { .. } => NAMES[82],
+        Command::SaveCursorPiece { .. } => NAMES[83],
     }
 }
 
-pub const NAMES: [&str; 83] = [
+pub const NAMES: [&str; 84] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -453,4 +455,5 @@ pub const NAMES: [&str; 83] = [
     "Follow",
     "RecordDrill",
     "FinishRotation",
+    "SaveCursorPiece",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 27] = [
+const SINCE_0_2_0: [&str; 28] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -33,6 +33,7 @@ const SINCE_0_2_0: [&str; 27] = [
     "ReleaseHold",
     "ResumeRestore",
     "RewordAlert",
+    "SaveCursorPiece",
     "SetFilter",
     "SetHeadStop",
     "SetSource",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_cluster::command::CursorPiece;
 use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Level, NodeId, RejectionKind, Response, RestoreState, State, apply};
 use headwater_model::{Epoch, limits};
@@ -233,4 +234,60 @@ fn a_verdict_comes_from_the_owner_or_once_after_the_end_and_outlasts_its_restore
     assert!(!state.restores.contains_key(&1));
     let last = state.integrity_of(&set()).unwrap().verified_restore.as_ref().unwrap();
     assert_eq!((last.id, last.is_equal), (1, false));
+}
+
+fn named(name: &str) -> CursorPiece {
+    CursorPiece {
+        name: name.to_owned(),
+        text: format!("the text of {name}"),
+    }
+}
+
+pub fn piece(name: &str) -> Command {
+    Command::SaveCursorPiece {
+        id: 1,
+        epoch: Epoch(1),
+        piece: named(name),
+    }
+}
+
+#[test]
+fn a_cursor_in_pieces_is_replaced_at_once_and_goes_with_its_restore() {
+    let report = |names: &[&str], restore_state| {
+        let mut command = progress(1, restore_state);
+        if let Command::UpdateRestore { progress, .. } = &mut command {
+            progress.cursor_json = CursorPiece::list(&Vec::from_iter(names.iter().copied().map(named)));
+        }
+        command
+    };
+    let kept = |state: &State| Vec::from_iter(state.restores[&1].cursor_pieces.keys().cloned());
+    let mut state = routine();
+    state.level = Level::OWN;
+    for command in [
+        restore(42),
+        piece("a"),
+        piece("b"),
+        report(&["a", "b"], RestoreState::Running),
+    ] {
+        done(&mut state, &command);
+    }
+
+    done(&mut state, &piece("c"));
+    done(&mut state, &report(&["a", "b"], RestoreState::Running));
+    assert_eq!(
+        kept(&state),
+        ["a", "b", "c"],
+        "a report of progress spares the next cursor"
+    );
+    done(&mut state, &report(&["a", "c"], RestoreState::Running));
+    assert_eq!(kept(&state), ["a", "c"]);
+
+    let late = apply(&mut state, &report(&["a", "b"], RestoreState::Running));
+    assert_eq!(late.rejection(), Some(RejectionKind::OutOfOrder));
+
+    done(&mut state, &piece("rules:0"));
+    done(&mut state, &report(&["c"], RestoreState::Running));
+    assert_eq!(kept(&state), ["c", "rules:0"]);
+    done(&mut state, &report(&["c"], RestoreState::Finished));
+    assert!(kept(&state).is_empty());
 }

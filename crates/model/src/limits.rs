@@ -10,6 +10,7 @@ pub mod memory;
 pub mod requests;
 pub mod steps;
 pub mod thresholds;
+pub mod transactions;
 
 pub use thresholds::Threshold;
 
@@ -228,7 +229,7 @@ pub const COMPACT_CHEAP_FACTOR: u64 = 4;
 /// Messages that wait for one actor before senders have to wait.
 pub const MAILBOX_CAPACITY: usize = 64;
 /// Documents that an initial sync reads again because their fields may be out of order. Their keys take about 200 MB.
-pub const DOUBTFUL_DOCUMENTS_MAX: usize = 1_000_000;
+pub const DOUBTFUL_DOCUMENTS_MAX: Threshold = Threshold::new("DOUBTFUL_DOCUMENTS_MAX", 1_000_000, 1);
 /// How often an initial sync reads them again. One or two reads settle them, unless the source has no snapshot reads and
 /// changes a document during every read; that must not keep the backup from starting.
 pub const DOUBTFUL_ROUNDS_MAX: u32 = 5;
@@ -419,21 +420,12 @@ pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
 pub const UNMERGED_KEYS_MAX: Threshold = Threshold::new("UNMERGED_KEYS_MAX", 1_000_000, 10);
 
-/// Documents in the first transaction of an undo or a rewind, and on a slow server in all. Applications wait for those that it
-/// has written, so it is short.
-pub const WRITE_BATCH_FIRST_DOCUMENTS: usize = 100;
-/// Transactions grow to this size, at which the wait for a majority no longer matters…
-pub const WRITE_BATCH_DOCUMENTS: usize = 1000;
-/// …while they take less than this, which an application notices no more than a slow query.
-pub const WRITE_BATCH_MILLISECONDS: u64 = 250;
-/// Bytes of such a transaction, unless one write is larger: enough that the round trip does not matter.
+/// Bytes of a transaction of an undo, a rewind or a follower, unless one write is larger: enough that the round trip does not matter.
 pub const WRITE_BATCH_BYTES: usize = 4 * MIB;
 /// Documents in one transaction if they belong together: seconds of work, where a server allows a minute.
 pub const WRITE_UNIT_DOCUMENTS: usize = 10_000;
 /// Their bytes, old and new together. A server holds a transaction in its cache, which has at least 256 MB.
 pub const WRITE_UNIT_BYTES: usize = 32 * MIB;
-/// Attempts of such a transaction. Ten outlast an election, and a document that defeats them all needs a quieter time.
-pub const WRITE_ATTEMPTS: u32 = 10;
 /// Unique values that move, and documents of selected transactions, in one plan. Ordering them takes about 300 bytes each.
 pub const WRITE_DEPENDENCIES_MAX: usize = 500_000;
 /// Values of one document in one unique index that order the writes. Compound keys over arrays multiply.
@@ -452,7 +444,7 @@ pub const INCIDENT_DOCUMENTS_MAX: usize = 20_000;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
 
-/// How many bytes of a capped collection are sorted in memory at once.
+/// How many bytes of a capped collection are sorted in memory. The rest goes to scratch storage.
 pub const CAPPED_SORT_BYTES: Threshold = Threshold::new("CAPPED_SORT_BYTES", 64 * MIB, 32 << 10);
 /// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.
 pub const SPOOL_RUN_BYTES: Threshold = Threshold::new("SPOOL_RUN_BYTES", 16 * MIB, 4 << 10);
@@ -481,7 +473,7 @@ pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
 /// …or with so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
 pub const DBPATH_BATCH_DOCUMENTS: Threshold = Threshold::new("DBPATH_BATCH_DOCUMENTS", 4096, 16);
 /// The memory for the keys of one batch: about 700 000 short ones. An index that needs more is left to the server.
-pub const DBPATH_BATCH_KEYS_BYTES: usize = 28 * MIB;
+pub const DBPATH_BATCH_KEYS_BYTES: Threshold = Threshold::new("DBPATH_BATCH_KEYS_BYTES", 28 * MIB, 64 << 10);
 /// Batches that are encoded at once. So many cores write faster than one stream delivers.
 pub const DBPATH_BATCHES_AT_ONCE: usize = 16;
 /// The keys of a collection that are sorted in memory. Their buffers may take twice as much.
@@ -495,7 +487,7 @@ pub const DBPATH_BUILDS_BYTES: u64 = 1 << 30;
 /// The members of a replica set, as in MongoDB.
 pub const REPLICA_SET_MEMBERS_MAX: usize = 50;
 const _: () = assert!(
-    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES + 2 * DBPATH_SORT_BYTES.usual() + 16 * DOCUMENT_MAX_BYTES
+    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES.usual() + 2 * DBPATH_SORT_BYTES.usual() + 16 * DOCUMENT_MAX_BYTES
         < 1 << 30,
     "the writer of data directories stays below 1 GiB"
 );
@@ -536,7 +528,7 @@ pub const HEAD_STOPS_KEPT: usize = 8;
 /// Oplog entries between two window images. A restore replays them twice, in about ten seconds.
 pub const WINDOW_IMAGE_ENTRIES: u64 = 2_000_000;
 /// Window images of one replica set: a day at 1500 writes a second. They take 16 KiB of a catalog's piece, which is a command.
-pub const WINDOW_IMAGES_MAX: Threshold = Threshold::new("WINDOW_IMAGES_MAX", 64, 3);
+pub const WINDOW_IMAGES_MAX: Threshold = Threshold::new("WINDOW_IMAGES_MAX", 64, 2);
 /// What window images may add by default to the blocks of the snapshots and the head. A large source needs about 2 %.
 pub const WINDOW_IMAGE_BUDGET_PERCENT: u64 = 50;
 /// The least default budget for them. It costs cents, and spares a small and busy source replays of hours of oplog.
@@ -562,11 +554,13 @@ pub const RULES_TRIAL_BYTES: u64 = 64 << 20;
 /// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
 
-/// The longest cursor of a restore that the control state keeps. A longer one goes to the store.
+/// The longest cursor of a restore that one command carries. A longer one is saved in pieces.
 pub const CURSOR_IN_STATE_BYTES: Threshold = Threshold::new("CURSOR_IN_STATE_BYTES", RESTORE_TEXT_MAX_BYTES, 64);
 /// How many accounts one command of a restore looks up or inserts, which bounds its size.
 pub const ACCOUNTS_PER_COMMAND: Threshold = Threshold::new("ACCOUNTS_PER_COMMAND", 1000, 2);
-/// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
+/// The pieces of all cursors: a quarter of [`CONTROL_STATE_MAX_BYTES`], and enough for about 200 000 collections.
+pub const CURSOR_PIECES_MAX_BYTES: usize = 64 * MIB;
+/// Failed restores that are kept with their cursor.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
 pub const SEARCH_INDEX_DELETION_S: u64 = 300;

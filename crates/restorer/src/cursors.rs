@@ -1,17 +1,29 @@
-//! Stores the cursor of a restore: in the control state if it is short, otherwise as an object in the backing store.
+//! Saves the cursor of a restore in the control state, so that a restore works from a store that takes no writes.
 //!
-//! The object is durable before the command that refers to it. Each version overwrites the last under one name. After a
-//! crash the object may be newer than the control state, which does no harm: it only says that more is done. Where the store
-//! forbids replacing it, each version has a name of its own, which the control state records.
+//! A long cursor is cut into pieces, of which only the changed ones are sent. They are committed before the report that lists them.
+//!
+//! Below feature level 6, and beyond the room for pieces, a long cursor is an object in the store. That is durable before the
+//! command that refers to it. Each version overwrites the last under one name. After a crash the object may be newer than the control
+//! state, which does no harm: it only says that more is done. Where the store forbids replacing it, each version has a name of its
+//! own, which the control state records.
 
 use bytes::Bytes;
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_model::limits;
+use headwater_cluster::command::CursorPiece;
+use headwater_cluster::{Command, Restore};
+use headwater_model::{Feature, limits};
+use headwater_node::submit::submit;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::Cursor;
 use headwater_store::layout::cursors;
 use headwater_store::objects::{StoreError, log_failed_cleanup, unless_immutable};
 
+/// A piece has at least this much room, however low a test sets the threshold.
+const PIECE_ROOM_MIN: usize = 512;
+/// A piece ends at about one of so many collections, which take two thirds of its room.
+const COLLECTIONS_PER_PIECE: u8 = 128;
+/// The digits of a hash that name a piece. The list of a cursor then has room for 1400.
+const NAME_DIGITS: usize = 16;
 /// What the control state has in place of a cursor that is in the store.
 const IN_THE_STORE: &str = "in the store";
 
@@ -19,11 +31,72 @@ fn key(set: &ReplicaSetContext, restore: u64, version: &str) -> String {
     cursors::key(set.repository.replica_set(), restore, version)
 }
 
-/// Makes a cursor durable in the store if it is too long for the control state; returns the text for the control state.
+/// Cuts the text of a cursor. The names of the collections decide where, so the progress of one changes one piece.
+fn pieces(text: &str, room: usize) -> Vec<CursorPiece> {
+    let mut texts = vec![String::new()];
+    for entry in text.split_inclusive("},") {
+        let name = entry.split_once("\":").map_or(entry, |(name, _)| name);
+        let mut begins_piece = blake3::hash(name.as_bytes()).as_bytes()[0].is_multiple_of(COLLECTIONS_PER_PIECE);
+
+        let mut rest = entry;
+        while !rest.is_empty() {
+            let part;
+            (part, rest) = rest.split_at(rest.floor_char_boundary(room));
+            match texts.last_mut() {
+                Some(last) if last.is_empty() || !begins_piece && last.len() + part.len() <= room => {
+                    last.push_str(part)
+                }
+                _ => texts.push(part.to_owned()),
+            }
+            begins_piece = false;
+        }
+    }
+
+    let named = |text: String| CursorPiece {
+        name: blake3::hash(text.as_bytes()).to_hex()[..NAME_DIGITS].to_owned(),
+        text,
+    };
+    texts.into_iter().map(named).collect()
+}
+
+/// Commits the pieces that the control state lacks, and returns their list; `None` if it has no room for them.
+async fn keep_in_pieces(set: &ReplicaSetContext, id: u64, text: &str) -> Result<Option<String>, RequestError> {
+    let pieces = pieces(text, limits::CURSOR_IN_STATE_BYTES.get().max(PIECE_ROOM_MIN));
+    let list = CursorPiece::list(&pieces);
+    let (state, record) = set.record()?;
+    let saved = state.restores.get(&id).map(|restore| &restore.cursor_pieces);
+    let is_saved = |piece: &CursorPiece| saved.is_some_and(|saved| saved.contains_key(&piece.name));
+    let new = Vec::from_iter(pieces.into_iter().filter(|piece| !is_saved(piece)));
+
+    let all_saved = state
+        .restores
+        .values()
+        .flat_map(|restore| restore.cursor_pieces.values());
+    let all = all_saved.chain(new.iter().map(|piece| &piece.text));
+    let bytes: usize = all.map(|text| NAME_DIGITS + text.len()).sum();
+    let fits = list.len() <= limits::RESTORE_TEXT_MAX_BYTES && bytes <= limits::CURSOR_PIECES_MAX_BYTES;
+    if !fits || !state.has(Feature::CursorPieces) {
+        return Ok(None);
+    }
+
+    let epoch = record.epoch;
+    for piece in new {
+        submit(&set.ctx.control, Command::SaveCursorPiece { id, epoch, piece }).await?;
+    }
+    Ok(Some(list))
+}
+
+/// Makes a cursor durable if it is too long for one command; returns the text for the report.
 pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Result<String, String> {
     let text = serde_json::to_string(cursor).map_err(|error| error.to_string())?;
     if !limits::CURSOR_IN_STATE_BYTES.is_exceeded_by(text.len()) {
         return Ok(text);
+    }
+    if let Some(list) = keep_in_pieces(set, restore, &text)
+        .await
+        .map_err(|error| error.message)?
+    {
+        return Ok(list);
     }
 
     let bytes = Bytes::from(text);
@@ -37,8 +110,16 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
         .map_err(|error| error.to_string())
 }
 
-/// Reads a cursor, given the text in the control state; the empty one if there is none.
-pub async fn read(set: &ReplicaSetContext, restore: u64, recorded: &str) -> Result<Cursor, RequestError> {
+/// Reads the cursor of a restore; the empty one if there is none.
+pub async fn read(set: &ReplicaSetContext, restore: u64, record: &Restore) -> Result<Cursor, RequestError> {
+    let pieces = CursorPiece::names_in(&record.cursor_json).filter_map(|name| record.cursor_pieces.get(name));
+    let joined = String::from_iter(pieces.map(String::as_str));
+    let recorded = if joined.is_empty() {
+        &record.cursor_json
+    } else {
+        &joined
+    };
+
     let damaged = |error: serde_json::Error| {
         let message = format!("the cursor of restore {restore} cannot be read: {error}; start the restore again");
         RequestError::new(RequestErrorKind::Internal, message)
@@ -69,4 +150,39 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
     let removed = set.cursors().delete(&key(set, restore, "")).await;
     log_failed_cleanup("the cursor of a restore", removed);
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Namespace;
+    use headwater_restore::load::Stage;
+
+    use super::*;
+
+    #[test]
+    fn the_progress_of_one_collection_changes_few_pieces_of_a_long_cursor() {
+        let name = |number: u64| Namespace::new("shöp", format!("tenant {number}"));
+        let writing = |documents: u64, key_digits: usize| Stage::Documents {
+            after: Some("e".repeat(key_digits)),
+            documents,
+            bytes: documents,
+            sum: None,
+            uuid: Some(format!("{documents:032x}")),
+        };
+        let mut cursor = Cursor::default();
+        (0..20_000).for_each(|number| cursor.set(&name(number), writing(number, 26)));
+        cursor.set(&name(5), writing(5, 60_000));
+
+        let room = limits::RESTORE_TEXT_MAX_BYTES;
+        let text = serde_json::to_string(&cursor).unwrap();
+        let before = pieces(&text, room);
+        assert_eq!(String::from_iter(before.iter().map(|piece| piece.text.as_str())), text);
+        assert!(before.iter().all(|piece| piece.text.len() <= room));
+        assert!(CursorPiece::list(&before).len() < room / 3);
+
+        cursor.set(&name(777), writing(123_456_789, 26));
+        let after = pieces(&serde_json::to_string(&cursor).unwrap(), room);
+        let changed = after.iter().filter(|piece| !before.contains(piece)).count();
+        assert!((1..=3).contains(&changed), "{changed}");
+    }
 }

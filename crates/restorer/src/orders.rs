@@ -305,7 +305,7 @@ async fn create(
 ) -> Result<RestoreView, RequestError> {
     let FixedPlan { mut stored, uses } = plan;
     let request = stored.request.clone();
-    long::move_to_store(ctx, &mut stored).await?;
+    let rule_pieces = long::move_out(ctx, &mut stored, following.is_some()).await?;
 
     let request_json = serde_json::to_string(&stored).map_err(RequestError::invalid)?;
     let set = stored.view.replica_set.clone();
@@ -330,6 +330,7 @@ async fn create(
     let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
         return Err(RequestError::internal("the restore was not given a number"));
     };
+    long::commit_pieces(ctx, id, &stored.view.replica_set, rule_pieces).await?;
 
     let state = ctx.control.state();
     let restore = state.restores.get(&id);

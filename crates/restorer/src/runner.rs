@@ -314,7 +314,7 @@ async fn carry_out(
     reporter: Arc<ProgressReporter>,
 ) -> Result<Loaded, RestoreError> {
     let stored = stored_request(id, &restore)?;
-    let cursor = cursors::read(&set, id, &restore.cursor_json).await?;
+    let cursor = cursors::read(&set, id, &restore).await?;
     let has_begun = !restore.cursor_json.is_empty();
     let settings = |version: &str| load_settings(&stored.request, version, set.ctx.control.state().level);
 

@@ -28,6 +28,9 @@ pub struct StoredRequest {
     /// The object with its rules, if they are long. The request then has only their secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_object: Option<String>,
+    /// How many pieces of the control state have them instead, because the store was full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_pieces: Option<usize>,
     /// Whether it ignores `drop`, because it filters or masks, and its target may be a source. The plan found nothing to replace
     /// there, but the application can create a collection before the restore ends or is resumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -45,6 +48,7 @@ impl StoredRequest {
             whole,
             merges_by_key: false,
             rules_object: None,
+            rules_pieces: None,
             spares_source: false,
         }
     }
@@ -196,6 +200,7 @@ mod tests {
                 created_ms: 0,
                 ended_ms: None,
                 cursor_json: String::new(),
+                cursor_pieces: BTreeMap::new(),
                 uses: BTreeMap::new(),
                 read_back_json: None,
                 following: None,

@@ -1,14 +1,21 @@
 //! Keeps rules that are too long for the control state as an object in the store.
 //!
 //! The object is durable before the record that names it. The secret stays in the record, since a store may be unencrypted.
+//!
+//! A full store must still serve restores. The rules then follow their record into the control state, in pieces, and the restore waits
+//! for the last one. That is the exception because the control state is not encrypted, and rules may list people.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use headwater_cluster::{Restore, RestoreState, State};
-use headwater_model::ReplicaSetId;
+use bytes::Bytes;
+use headwater_cluster::command::CursorPiece;
+use headwater_cluster::{Command, Restore, RestoreState, State};
+use headwater_model::{Feature, ReplicaSetId, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::{Location, Purpose};
+use headwater_node::submit::submit;
 use headwater_point::rules::digest;
 use headwater_protocol::admin::RestoreRules;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -19,6 +26,8 @@ use crate::stored::{StoredRequest, stored_request};
 
 /// An object that no record names may belong to an order that is under way on another daemon, whose clock may differ.
 const UNNAMED_KEPT_MS: i64 = 24 * 3_600_000;
+/// How long a restore waits for the next piece of its rules: several elections. After that, the daemon that sent them has died.
+const PIECE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Where the long rules of a replica set's restores are.
 struct RulesStore {
@@ -46,9 +55,16 @@ impl RulesStore {
 }
 
 /// Moves long rules out of a record. What is left of them rejects every collection.
-pub(crate) async fn move_to_store(ctx: &NodeContext, stored: &mut StoredRequest) -> Result<(), RequestError> {
+///
+/// Returns the pieces for [`commit_pieces`], if the store is full. A follower gets none: it needs its rules for months, and has
+/// nothing to follow until the store has room again.
+pub(crate) async fn move_out(
+    ctx: &NodeContext,
+    stored: &mut StoredRequest,
+    is_follower: bool,
+) -> Result<Vec<CursorPiece>, RequestError> {
     let Some(mut rules) = stored.request.rules.take_if(|rules| !rules.fit_into_record()) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     stored.request.rules = Some(RestoreRules {
         secret: rules.secret.take(),
@@ -57,32 +73,101 @@ pub(crate) async fn move_to_store(ctx: &NodeContext, stored: &mut StoredRequest)
 
     let store = RulesStore::of(ctx, &stored.view.replica_set).await?;
     let name = cursors::rules_name(ctx.now_ms(), ctx.host.entropy.number());
-    store.objects.put(&store.key(&name), rules.encoded().into()).await?;
-    stored.rules_object = Some(name);
+    let encoded = Bytes::from(rules.encoded());
+    match store.objects.put(&store.key(&name), encoded.clone()).await {
+        Ok(()) => {
+            stored.rules_object = Some(name);
+            Ok(Vec::new())
+        }
+        Err(StoreError::Full(_)) if !is_follower && ctx.control.state().has(Feature::CursorPieces) => {
+            let pieces = pieces(&String::from_utf8_lossy(&encoded));
+            stored.rules_pieces = Some(pieces.len());
+            Ok(pieces)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn piece_name(number: usize) -> String {
+    format!("{}{number}", CursorPiece::OF_RULES)
+}
+
+fn pieces(mut rest: &str) -> Vec<CursorPiece> {
+    let mut pieces = Vec::new();
+    while !rest.is_empty() {
+        let text;
+        (text, rest) = rest.split_at(rest.floor_char_boundary(limits::RESTORE_TEXT_MAX_BYTES));
+        pieces.push(CursorPiece {
+            name: piece_name(pieces.len()),
+            text: text.to_owned(),
+        });
+    }
+    pieces
+}
+
+/// Adds the pieces of its rules to a restore that has just been recorded.
+pub(crate) async fn commit_pieces(
+    ctx: &NodeContext,
+    id: u64,
+    set: &ReplicaSetId,
+    pieces: Vec<CursorPiece>,
+) -> Result<(), RequestError> {
+    for piece in pieces {
+        let epoch = ctx.control.state().replica_sets.get(set).ok_or_else(|| lost(id))?.epoch;
+        submit(&ctx.control, Command::SaveCursorPiece { id, epoch, piece }).await?;
+    }
     Ok(())
+}
+
+fn lost(id: u64) -> RequestError {
+    let message = format!("the rules of restore {id} are no longer kept; start the restore again");
+    RequestError::new(RequestErrorKind::Conflict, message)
+}
+
+/// Joins the pieces of rules, each as soon as the control state has it.
+async fn read_pieces(ctx: &NodeContext, id: u64, count: usize) -> Result<Bytes, RequestError> {
+    let mut states = ctx.control.watch();
+    let mut joined = String::new();
+
+    for name in (0..count).map(piece_name) {
+        let is_settled = |state: &Arc<State>| {
+            let running = state
+                .restores
+                .get(&id)
+                .filter(|restore| restore.state == RestoreState::Running);
+            running.is_none_or(|restore| restore.cursor_pieces.contains_key(&name))
+        };
+        drop(tokio::time::timeout(PIECE_PATIENCE, states.wait_for(is_settled)).await);
+
+        let state = ctx.control.state();
+        let piece = state
+            .restores
+            .get(&id)
+            .and_then(|restore| restore.cursor_pieces.get(&name));
+        joined.push_str(piece.ok_or_else(|| lost(id))?);
+    }
+    Ok(joined.into())
 }
 
 /// The stored request of a restore, with all its rules.
 pub async fn whole_request(ctx: &NodeContext, id: u64, restore: &Restore) -> Result<StoredRequest, RequestError> {
     let mut stored = stored_request(id, restore)?;
-    let Some(name) = &stored.rules_object else {
-        return Ok(stored);
-    };
-    let lost = || {
-        let message = format!("the store no longer has the rules of restore {id}; start the restore again");
-        RequestError::new(RequestErrorKind::Conflict, message)
-    };
-
-    let store = RulesStore::of(ctx, &restore.replica_set).await?;
-    let bytes = match store.objects.get(&store.key(name)).await {
-        Err(StoreError::NotFound(_)) => return Err(lost()),
-        read => read?,
+    let bytes = match (&stored.rules_object, stored.rules_pieces) {
+        (None, None) => return Ok(stored),
+        (None, Some(count)) => read_pieces(ctx, id, count).await?,
+        (Some(name), _) => {
+            let store = RulesStore::of(ctx, &restore.replica_set).await?;
+            match store.objects.get(&store.key(name)).await {
+                Err(StoreError::NotFound(_)) => return Err(lost(id)),
+                read => read?,
+            }
+        }
     };
 
-    let mut rules: RestoreRules = serde_json::from_slice(&bytes).map_err(|_| lost())?;
+    let mut rules: RestoreRules = serde_json::from_slice(&bytes).map_err(|_| lost(id))?;
     rules.secret = stored.request.rules.take().and_then(|rest| rest.secret);
     if stored.rules_digest() != Some(&digest(&rules)) {
-        return Err(lost());
+        return Err(lost(id));
     }
     stored.request.rules = Some(rules);
     Ok(stored)

@@ -9,7 +9,7 @@ use bson::doc;
 use headwater_testkit::until_with_backoff;
 use headwater_tests::azure::{self, Azure};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
-use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
+use headwater_tests::{Headwater, ReplicaSetSpec, S3, TestEnvironment, s3, until};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -87,7 +87,7 @@ async fn every_service_is_an_immutable_store_and_an_immutable_copy() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_bucket_is_groomed_after_a_restart_and_archived_packs_are_named() -> Result<()> {
+async fn a_full_bucket_serves_restores_and_is_groomed_after_a_restart_and_archived_packs_are_named() -> Result<()> {
     let env = TestEnvironment::new().await?;
     env.expect_error("moved to an archive class");
     let (source, service) = (shop::source(&env).await?, S3::start().await?);
@@ -121,6 +121,17 @@ async fn a_full_bucket_is_groomed_after_a_restart_and_archived_packs_are_named()
     large.drop().await?;
     ask(&headwater, "snapshot take default --wait").await?;
 
+    // The cursor of their restore is too long for one command.
+    let shop = source.client().database("shop");
+    for tenant in 0..80 {
+        shop.create_collection(format!("{tenant:0>220}")).await?;
+    }
+    let before_it_was_full = change(&headwater, &source).await?;
+    let with_tenants = held(&source).await?;
+    for tenant in 0..80 {
+        shop.collection::<()>(&format!("{tenant:0>220}")).drop().await?;
+    }
+
     is_full.store(true, SeqCst);
     headwater.daemon()?.kill()?;
     headwater.start_daemon().await?;
@@ -130,6 +141,23 @@ async fn a_full_bucket_is_groomed_after_a_restart_and_archived_packs_are_named()
             (status["deployments"][0]["state"] == "store_full").then_some(())
         })
         .await?;
+
+    // These rules keep every document, and are too long for the record of a restore.
+    let rules = env.path().join("rules.yaml").display().to_string();
+    let absent = Vec::from_iter((0..5000).map(|number| format!("'absent {number}'"))).join(", ");
+    let rule = format!("{{ns: shop.orders, filter: \"{{_id: {{$nin: [{absent}]}}}}\"}}");
+    std::fs::write(&rules, format!("others: keep\nrules: [{rule}]\n"))?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let restore = format!(
+        "restore default --at {before_it_was_full} --to-uri {} --yes",
+        target.uri()
+    );
+    for options in [String::new(), format!("--rules {rules}")] {
+        ask(&headwater, format!("{restore} {options}").trim()).await?;
+        ensure!(held(&target).await? == with_tenants, "{options}");
+        target.client().database("shop").drop().await?;
+    }
+
     ask(&headwater, &format!("snapshot delete default {with_large} --yes")).await?;
     ask(&headwater, "groom run default").await?;
     until("space", || async { Ok((!is_full.load(SeqCst)).then_some(())) }).await?;
