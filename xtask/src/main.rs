@@ -361,7 +361,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 27] = [
+const BENCH_PARTS: [&str; 30] = [
     "sync",
     "limited",
     "large",
@@ -376,6 +376,9 @@ const BENCH_PARTS: [&str; 27] = [
     "dbpath",
     "distant",
     "follow",
+    "first-load",
+    "promotion",
+    "capped",
     "own",
     "own-dbpath",
     "scattered",

@@ -189,7 +189,7 @@ impl<'a> Collection<'a> {
         }
         leaves.seal()?;
 
-        let mut budget = limits::DBPATH_BATCH_KEYS_BYTES;
+        let mut budget = limits::DBPATH_BATCH_KEYS_BYTES.get();
         let keys = self.indexes.iter().map(|index| {
             let index = index.as_ref().map_err(IndexKeyError::clone)?;
             let mut generator = Generator::new(&index.pattern, budget);
@@ -200,11 +200,16 @@ impl<'a> Collection<'a> {
             Ok(generator.keys)
         });
 
+        let keys = Vec::from_iter(keys);
+        if keys.iter().any(|keys| matches!(keys, Err(IndexKeyError::Size))) {
+            limits::DBPATH_BATCH_KEYS_BYTES.note_crossing();
+        }
+
         self.context.watch.advance(batch.bytes.len() as u64);
         Ok(Encoded {
             leaves: leaves.done,
             last_key: key.bytes,
-            keys: keys.collect(),
+            keys,
         })
     }
 

@@ -44,10 +44,19 @@ pub async fn promote(host: &Host, name: &DeploymentName, uri: &str) -> Result<As
     };
     ledger.save(&target, completing).await?;
 
-    for owned in ledger.owned.values().filter(|owned| owned.is_current()) {
-        if let Some(withheld) = &owned.withheld {
-            target.bind(owned);
-            promoted.left_out.extend(withheld.switch_on(&target, owned).await?);
+    let mut waiting = Vec::from_iter(ledger.owned.values());
+    waiting.retain(|owned| owned.is_current() && owned.withheld.is_some());
+    let names = waiting.iter().map(|owned| (owned.name.clone(), owned.shape.form));
+    let listing = target.list(names.collect()).await?;
+    for owned in waiting {
+        match &owned.withheld {
+            Some(withheld) if listing.contains_key(&owned.name) => {
+                target.bind(owned);
+                promoted.left_out.extend(withheld.switch_on(&target, owned).await?);
+            }
+            _ => promoted
+                .left_out
+                .push(format!("{}: it is missing, or was being renamed", owned.name)),
         }
     }
     if ledger.mark.blocks_writes {

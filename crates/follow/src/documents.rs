@@ -21,9 +21,9 @@ use headwater_model::limits;
 use headwater_oplog::{CappedOrder, DocumentKey, raw};
 use headwater_past::dataset::{NewRecords, PartRecords};
 use headwater_past::diff::Differences;
-use headwater_past::spool::Spool;
 use headwater_point::naming::{Item, Kind};
 use headwater_point::source::PointInTimeCollection;
+use headwater_point::spool::Spool;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_store::blocks::Blocks;
 
@@ -94,7 +94,7 @@ fn key_of(document: &[u8]) -> Result<DocumentKey, FollowError> {
 }
 
 fn is_full(documents: usize, bytes: usize) -> bool {
-    documents >= limits::WRITE_BATCH_DOCUMENTS || bytes > limits::WRITE_BATCH_BYTES
+    documents >= limits::steps::BATCH_DOCUMENTS || bytes > limits::WRITE_BATCH_BYTES
 }
 
 impl<'a> Writer<'a> {
@@ -147,7 +147,8 @@ impl<'a> Writer<'a> {
 
     async fn add_differences(&mut self, from: &Point) -> Result<(), Setback> {
         let Writer { to, data, .. } = *self;
-        let mut differences = Differences::new(&data.namespace, &from.dataset, &to.dataset)?;
+        let former = &from.collection(data.uuid).unwrap_or(data).namespace;
+        let mut differences = Differences::across_rename(former, &from.dataset, &data.namespace, &to.dataset)?;
         let mut all_shards = to.dataset.by_key(&data.namespace)?;
 
         // The edits for one key of the backup: by the key at the target, a document with that `_id` and the wanted document.

@@ -3,7 +3,7 @@
 use headwater_backup::loss::Loss;
 use headwater_point::source::SourceError;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::load::LoadError;
+use headwater_restore::load::{ErrorClass, LoadError};
 use headwater_store::objects::StoreError;
 
 /// Why a step or a promotion has failed. After any error but `NotYet` and `Loss`, only a new follower can go on.
@@ -18,6 +18,9 @@ pub enum FollowError {
     /// The target or the store does not answer.
     #[error("{0}")]
     Interrupted(String),
+    /// The target answers with an error of unknown cause, or with one whose cause may go away, such as a full disk.
+    #[error("{0}")]
+    Failing(String),
     /// The backup lacks documents, or has some that no replica set can hold together.
     #[error("{0}")]
     Backup(String),
@@ -36,6 +39,15 @@ pub enum FollowError {
 }
 
 impl FollowError {
+    /// For an error of the target that is not about the content.
+    pub(crate) fn of_class(class: ErrorClass, message: String) -> FollowError {
+        if class.is_transient() {
+            FollowError::Interrupted(message)
+        } else {
+            FollowError::Failing(message)
+        }
+    }
+
     /// For stored data that cannot be read.
     pub(crate) fn unreadable(cause: impl std::fmt::Display) -> FollowError {
         FollowError::Backup(format!(
@@ -72,8 +84,15 @@ impl From<LoadError> for FollowError {
     fn from(error: LoadError) -> FollowError {
         match error.cause() {
             LoadError::Source(cause) => cause.clone().into(),
-            LoadError::Unreachable { .. } | LoadError::ProgressNotSaved(_) => {
+            cause @ LoadError::Guard {
+                is_transient: false, ..
+            } => FollowError::Failing(cause.to_string()),
+            LoadError::Unreachable { .. } | LoadError::Guard { .. } | LoadError::ProgressNotSaved(_) => {
                 FollowError::Interrupted(error.to_string())
+            }
+            cause @ LoadError::Unauthorized { .. } => FollowError::Failing(cause.to_string()),
+            cause @ LoadError::Refused { class, .. } if *class != ErrorClass::Content => {
+                FollowError::Failing(cause.to_string())
             }
             cause => FollowError::Rejected(cause.for_follower()),
         }
@@ -85,9 +104,11 @@ impl From<FollowError> for RequestError {
         let kind = match error {
             FollowError::NotYet(_) | FollowError::Backup(_) => RequestErrorKind::NotRestorable,
             FollowError::Interrupted(_) => RequestErrorKind::Unavailable,
-            FollowError::Rejected(_) | FollowError::Loss(_) | FollowError::Fenced | FollowError::Promoting => {
-                RequestErrorKind::Conflict
-            }
+            FollowError::Rejected(_)
+            | FollowError::Failing(_)
+            | FollowError::Loss(_)
+            | FollowError::Fenced
+            | FollowError::Promoting => RequestErrorKind::Conflict,
             FollowError::NoMark => RequestErrorKind::NotFound,
         };
         RequestError::new(kind, error.to_string())

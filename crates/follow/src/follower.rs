@@ -38,12 +38,17 @@ pub trait Watcher: Send + Sync {
 
     /// The documents and bytes that the present load has written.
     fn loaded(&self, documents: u64, bytes: u64);
+
+    /// Why the target takes no write at present; `None` once it does again.
+    fn held_up(&self, reason: Option<&str>);
 }
 
 impl Watcher for () {
     fn doing(&self, _: &str) {}
 
     fn loaded(&self, _: u64, _: u64) {}
+
+    fn held_up(&self, _: Option<&str>) {}
 }
 
 /// Rejects the options that a follower cannot honour.
@@ -115,6 +120,8 @@ impl Follower {
     ) -> Result<Follower, FollowError> {
         check_request(&order.request)?;
         let new = Mark::new(&order, subject.anchor().id.clone(), subject.is_cluster());
+        let listener = watcher.clone();
+        let standby = standby.with_listener(Arc::new(move |reason| listener.held_up(reason)));
         let (target, ledger) = standby.claim(&new, claim).boxed().await?;
         let scratch = empty_scratch(subject, &order).await?;
         Ok(Follower {
@@ -264,8 +271,10 @@ impl Follower {
                     return Ok(true);
                 }
                 Err(error @ FollowError::Rejected(_)) if !has_other_goal => return Err(error),
+                // The comparison of digests would reload collections, which an unknown error must not cost.
+                Err(error @ FollowError::Failing(_)) if !can_abandon => return Err(error),
                 // A document that no rule or replica set takes stays at that point in time for ever.
-                Err(FollowError::Backup(why) | FollowError::Rejected(why)) => {
+                Err(FollowError::Backup(why) | FollowError::Rejected(why) | FollowError::Failing(why)) => {
                     tracing::warn!(
                         restore = self.order.record,
                         "the follower cannot finish its step: {why}"

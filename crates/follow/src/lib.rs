@@ -4,7 +4,8 @@
 //! document at the target that says where it stands. The *ledger* is the mark, the list of what the follower has created, and the
 //! cursor of a load. A process *claims* the mark before it writes, which locks out every earlier process.
 //!
-//! * `mark`: where a target stands; `owned`: what the follower has created there; `plan`: what a step does with each name. All pure.
+//! * `mark`: where a target stands; `owned`: what the follower has created there; `plan`: what a step does with each name;
+//!   `refit`: how a definition changes in place. All pure.
 //! * `point`: a point in time as the target should have it; `points` opens one, or derives it from the one before.
 //! * `step` moves the target: `documents` writes what has changed, and `loading` hands whole collections to the loader.
 //! * `judge` keeps a step from repeating a loss, and `renames` from unmasking a renamed collection.
@@ -26,6 +27,7 @@ mod plan;
 mod point;
 mod points;
 mod promotion;
+mod refit;
 mod renames;
 mod standby;
 mod step;

@@ -5,6 +5,7 @@
 //! *State collections* are those that MongoDB keeps beside an encrypted collection.
 
 use async_trait::async_trait;
+use headwater_model::Namespace;
 use headwater_point::naming::{Chosen, Item};
 use headwater_restore::load::{Cursor, Loaded, Observer, Settings, Stage, Step as LoadStep, load};
 use tokio::sync::Mutex;
@@ -125,13 +126,18 @@ pub(crate) fn empty_choice() -> Chosen {
 }
 
 /// Does all that a load does after the documents, which the collections in `owned` have already. Notes what the target rejects.
+/// The collections that are `complete` already cost no command.
 pub(crate) async fn complete(
     target: &Claimed,
     point: &Point,
     chosen: &Chosen,
     owned: &mut [Owned],
+    complete: &[Namespace],
 ) -> Result<Loaded, FollowError> {
     let mut cursor = skip_unchosen_state(Cursor::default(), chosen);
+    for name in complete {
+        cursor.set(name, Stage::NOTHING_TO_LOAD);
+    }
     for entry in owned.iter() {
         let stage = if entry.shape.form.is_view() || !entry.is_current() {
             Stage::NOTHING_TO_LOAD

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::Document;
-use headwater_model::Namespace;
+use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
 use headwater_point::definitions;
 use headwater_point::naming::{Item, Kind};
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::FollowError;
 use crate::withheld::Withheld;
 
-/// The options that `collMod` changes whatever the documents are. A change of any other reloads the collection.
-const CHANGEABLE: [&str; 4] = [
+/// The options that `collMod` changes whatever the documents are. `refit` decides about all others.
+pub(crate) const CHANGEABLE: [&str; 4] = [
     "validator",
     "validationLevel",
     "validationAction",
@@ -29,6 +29,9 @@ pub(crate) struct Owned {
     pub from: Namespace,
     /// Its UUID at the target, or the fingerprint of a view, once it is known to exist.
     pub identity: Option<String>,
+    /// The collection of the backup whose documents it has. Releases before 0.6.0 do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uuid_in_backup: Option<CollectionUuid>,
     /// Its UUID in the backup, if a rule changes its documents.
     pub ruled_uuid: Option<String>,
     pub state: State,
@@ -56,6 +59,12 @@ pub(crate) enum State {
     Rejected,
 }
 
+impl State {
+    /// A view that is being changed, and may have either definition. No step has the number 0, so any attempt but the one that
+    /// changes it creates it again.
+    pub const CHANGING_VIEW: State = State::Loading(0);
+}
+
 /// How a name is found and dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -77,7 +86,8 @@ impl Form {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub form: Form,
-    /// One fingerprint of the name and UUID in the backup, and of all that cannot change in place. If it differs, a step reloads.
+    /// One fingerprint of the name and UUID in the backup, and of all options that are not `CHANGEABLE`. If it differs, a step asks
+    /// the target what it has. It is empty while that changes. Older releases compute it too, and reload if it differs.
     pub fixed: String,
     pub options: Fingerprints,
     pub indexes: Fingerprints,
@@ -169,12 +179,25 @@ impl Owned {
             name: item.to.clone(),
             from: item.from.clone(),
             identity: None,
+            uuid_in_backup: item.uuid(),
             ruled_uuid: None,
             state: State::Loading(step),
             shape: shape.clone(),
             left_out: BTreeMap::new(),
             withheld: None,
         }
+    }
+
+    /// Records that it has the documents of this item.
+    pub fn adopt(&mut self, item: &Item, has_rule: bool) {
+        self.from.clone_from(&item.from);
+        self.uuid_in_backup = item.uuid();
+        self.ruled_uuid = has_rule.then(|| item.uuid()).flatten().map(|uuid| uuid.to_string());
+    }
+
+    /// Whether commands may give it another shape. What the target has rejected is tried again only by a load.
+    pub fn may_become(&self, shape: &Shape) -> bool {
+        self.shape.form == shape.form && shape.form != Form::ViewOnBuckets && self.left_out.is_empty()
     }
 
     /// Records those omissions of a load that concern this collection. They are named as `db.coll` or as `index a_1 of db.coll`.

@@ -19,7 +19,7 @@ pub(crate) enum Changes {
     Records,
     /// Both ends can be read.
     Differences,
-    /// The beginning cannot be read.
+    /// The beginning cannot be read, or the target has the documents of another collection.
     Unknown,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Facts<'a> {
     pub is_repeated: bool,
 }
 
-/// What becomes of a name. The last four also bring options and indexes up to date.
+/// What becomes of a name. The last four also bring options and indexes up to date, or reload if that is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Nothing,
@@ -59,6 +59,16 @@ pub(crate) enum Action {
     Compare,
 }
 
+impl Action {
+    /// Whether the collection stays, and is changed.
+    pub fn is_in_place(self) -> bool {
+        matches!(
+            self,
+            Action::OnlyDefinitions | Action::ApplyRecords | Action::CopyDifferences | Action::Compare
+        )
+    }
+}
+
 pub(crate) fn action(facts: Facts<'_>) -> Action {
     let (owned, shape) = match (facts.owned, facts.wanted) {
         (None, Wanted::Defined(_)) => return Action::Load,
@@ -73,7 +83,7 @@ pub(crate) fn action(facts: Facts<'_>) -> Action {
     match owned.state {
         State::Loading(step) if step == facts.step => Action::ContinueLoad,
         State::Loading(_) | State::Condemned => Action::Reload,
-        _ if owned.shape.fixed != shape.fixed => Action::Reload,
+        _ if owned.shape.fixed != shape.fixed && !owned.may_become(shape) => Action::Reload,
         State::Rejected => Action::Nothing,
         State::Kept if shape.form.is_view() => Action::Reload,
         State::Kept => Action::Compare,
@@ -197,27 +207,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_uuid_or_a_fixed_option_reloads() {
-        let owned = loaded(1, doc! { "capped": true, "size": 4096 }, vec![]);
-        for (uuid, options, expected) in [
-            (1, doc! { "size": 4096_i64, "capped": true }, Action::ApplyRecords),
-            (
-                1,
-                doc! { "capped": true, "size": 4096, "validator": { "a": 1 } },
-                Action::ApplyRecords,
-            ),
-            (1, doc! { "capped": true, "size": 8192 }, Action::Reload),
-            (2, doc! { "capped": true, "size": 4096 }, Action::Reload),
-        ] {
-            let shape = loaded(uuid, options, vec![]).shape;
-            assert_eq!(
-                action(Facts {
-                    wanted: Wanted::Defined(&shape),
-                    ..second_step(&owned)
-                }),
-                expected
-            );
-        }
+    fn another_definition_is_tried_in_place_unless_the_target_has_rejected_a_part() {
+        let mut owned = loaded(1, doc! { "capped": true, "size": 4096 }, vec![]);
+        let larger = loaded(1, doc! { "capped": true, "size": 8192 }, vec![]).shape;
+        let towards_larger = |owned| {
+            action(Facts {
+                wanted: Wanted::Defined(&larger),
+                ..second_step(owned)
+            })
+        };
+        let whole = owned.clone();
+        assert_eq!(towards_larger(&whole), Action::ApplyRecords);
+
+        owned
+            .left_out
+            .insert("validator of shop.orders".to_owned(), String::new());
+        assert_eq!(towards_larger(&owned), Action::Reload);
     }
 
     #[test]

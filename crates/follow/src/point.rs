@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Namespace, NamespaceFilter, ReplicaSetId, Ts};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter, ReplicaSetId, Ts};
 use headwater_past::dataset::Dataset;
 use headwater_point::materialize::PointInTimeData;
 use headwater_point::naming::{Chosen, Item};
@@ -77,6 +77,8 @@ pub(crate) struct Point {
     pub chosen: Chosen,
     /// By the names at the target.
     pub followed: BTreeMap<Namespace, Followed>,
+    /// Those names, by the UUIDs in the backup.
+    names: BTreeMap<CollectionUuid, Namespace>,
     /// Why a collection of a cluster may be missing here although it exists.
     pub doubts: Vec<String>,
     /// The documents before the rules.
@@ -143,9 +145,14 @@ impl Point {
         let uncopied = partial
             .map(|collection| collection.namespace.as_users_see().into_owned())
             .collect();
+        let followed = followed(&chosen)?;
+        let names = followed
+            .iter()
+            .filter_map(|(name, followed)| Some((followed.item.uuid()?, name.clone())));
         Ok(Point {
             position: Position { ts, lineages },
-            followed: followed(&chosen)?,
+            names: names.collect(),
+            followed,
             filter: source.filter(),
             members,
             dataset,
@@ -158,6 +165,16 @@ impl Point {
             uncopied,
             repeated_ids,
         })
+    }
+
+    /// The item whose collection has this UUID in the backup.
+    pub fn item(&self, uuid: CollectionUuid) -> Option<&Item> {
+        Some(&self.followed.get(self.names.get(&uuid)?)?.item)
+    }
+
+    /// The followed collection that has this UUID in the backup.
+    pub fn collection(&self, uuid: CollectionUuid) -> Option<&PointInTimeCollection> {
+        self.item(uuid)?.data.as_ref()
     }
 
     /// Whether the backup would lack this name of the source even if it existed.

@@ -266,12 +266,27 @@ impl Follower {
     /// Adds what a follower holds back, and reconciles the target with the plan of a restore.
     async fn complete(&self, point: &Point) -> Result<Loaded, FollowError> {
         self.watcher.doing("completing the definitions");
+        let databases = point.followed.keys().map(|name| name.db.as_str());
+        let catalog = self.target.guarded.catalog(databases.collect()).await?;
+        let is_complete = |item: &Item, entry: &Owned| {
+            let identity = entry.identity.as_deref().unwrap_or_default();
+            entry.is_current()
+                && entry.left_out.is_empty()
+                && catalog.has_complete(item, identity, self.target.features)
+        };
+
+        let mut complete = Vec::new();
         let mut owned = Vec::new();
         let mut index_changes = Vec::new();
         for item in &point.chosen.items {
             let Some(entry) = self.ledger.owned.get(&item.to) else {
                 continue;
             };
+            if is_complete(item, entry) {
+                complete.push(item.to.clone());
+                continue;
+            }
+
             let mut entry = entry.clone();
             if entry.is_current() {
                 self.target.bind(&entry);
@@ -286,7 +301,7 @@ impl Follower {
         }
         concurrently(index_changes).await?;
 
-        let mut loaded = loading::complete(&self.target, point, &point.chosen, &mut owned).await?;
+        let mut loaded = loading::complete(&self.target, point, &point.chosen, &mut owned, &complete).await?;
         loaded.left_out.extend(self.outdated_collections());
         if let Some(ruled) = &point.ruled {
             report_validators(&ruled.rules, &self.target.guarded, &mut loaded).await?;

@@ -11,6 +11,7 @@
 
 mod claimed;
 mod commands;
+mod failure;
 mod fence;
 
 use std::collections::BTreeMap;
@@ -22,18 +23,19 @@ use headwater_model::limits::steps::WRITERS;
 use headwater_model::{DeploymentName, Namespace};
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::{MAJORITY_WITHIN, TargetInfo, code, error_code, majority};
-use headwater_restore::load::{Cursor, Target};
+use headwater_restore::load::{Cursor, OnBlocked, Target};
 use serde::de::DeserializeOwned;
 
 use crate::error::FollowError;
 use crate::mark::{Claim, Mark};
 use crate::owned::Owned;
 use commands::{CURSOR, JSON, MARK};
-use fence::{Failure, Fence};
+use failure::error_of;
+use fence::Fence;
 
-pub(crate) use claimed::Claimed;
+pub(crate) use claimed::{Claimed, Found, Listing};
 pub(crate) use commands::{Batch, Update};
-pub(crate) use fence::Verdict;
+pub(crate) use failure::Verdict;
 
 /// A claim races with the writes of an owner that is still running.
 const CLAIM_ATTEMPTS: u32 = 20;
@@ -82,6 +84,12 @@ impl Standby {
     /// The connection, for finding out which server it reaches.
     pub fn target(&self) -> &Target {
         &self.target
+    }
+
+    /// Calls `on_blocked` with whatever holds its writes up.
+    pub(crate) fn with_listener(self, on_blocked: OnBlocked) -> Standby {
+        let target = self.target.with_listener(on_blocked);
+        Standby { target, ..self }
     }
 
     /// Fails if the server cannot be the target of a follower.
@@ -136,7 +144,7 @@ impl Standby {
             "maxTimeMS": MAJORITY_WITHIN.as_millis() as i32,
         };
         let found = self.target.listed(&self.marks.db, &command).await;
-        found.map_err(|error| fence::error_of(&self.target, &format!("find in {}", self.marks), &error))
+        found.map_err(|error| error_of(&self.target, &format!("find in {}", self.marks), &error))
     }
 
     fn parsed<T: DeserializeOwned>(&self, document: &Document) -> Result<T, FollowError> {
@@ -167,9 +175,8 @@ impl Standby {
                     let ledger = self.ledger(mark).await?;
                     return Ok((Claimed::new(self, fence), ledger));
                 }
-                Err(Failure::Other(error)) => return Err(error),
-                // Another process has changed the mark, or its transaction holds it.
-                Err(_) => self.abort_other_transactions().await,
+                Err(failure) if failure.may_be_race() => self.abort_other_transactions().await,
+                Err(failure) => _ = failure.verdict()?,
             }
             tokio::time::sleep(CLAIM_PAUSE * attempt).await;
         }
@@ -182,11 +189,9 @@ impl Standby {
     async fn create_marks(&self) -> Result<(), FollowError> {
         let create = doc! { "create": &self.marks.coll, "writeConcern": majority() };
         match self.target.try_run(&self.marks.db, &create).await {
-            Err(error) if error_code(&error) != Some(code::NAMESPACE_EXISTS) => Err(fence::error_of(
-                &self.target,
-                &format!("create of {}", self.marks),
-                &error,
-            )),
+            Err(error) if error_code(&error) != Some(code::NAMESPACE_EXISTS) => {
+                Err(error_of(&self.target, &format!("create of {}", self.marks), &error))
+            }
             _ => Ok(()),
         }
     }

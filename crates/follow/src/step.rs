@@ -1,13 +1,18 @@
 //! Moves a target from one point in time to another.
 //!
 //! Order, and what breaks if it is changed:
-//! 1. All is decided by reading. A foreign collection or a damaged replacement thus stops the step while the target is still whole.
+//! 1. Collections get the names that they have at the end (see `moves`). All else is then decided by reading, so a foreign collection
+//!    or a damaged replacement stops the step while the target has all its documents.
 //! 2. The mark gets `to`. After an interruption the same step is repeated: one to a later point would miss what changed back.
 //!    If that is impossible, the next step also writes what differs between the abandoned end and its own.
-//! 3. Indexes that the end lacks are dropped, since they could reject its documents. Then the documents are written.
+//! 3. Indexes that the end lacks are changed or dropped, since they could reject its documents. Then the documents are written (see
+//!    `in_place`).
 //! 4. Collections are dropped, and new ones loaded. The ledger has each name before it is created, and until it is gone.
 //! 5. New indexes are built, which the old documents might not have fitted.
 //! 6. The mark gets `at`.
+
+mod in_place;
+mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,14 +20,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use headwater_model::Namespace;
 use headwater_model::limits::steps::WRITERS;
+use headwater_model::{CollectionUuid, Namespace};
+use headwater_past::dataset::NewRecords;
 use headwater_point::source::PointInTimeCollection;
 use headwater_restore::load::Cursor;
 use headwater_restore::read_back;
 use headwater_store::blocks::Blocks;
 
-use crate::documents::{Setback, Writer};
 use crate::error::FollowError;
 use crate::follower::Watcher;
 use crate::loading;
@@ -30,8 +35,9 @@ use crate::mark::Mark;
 use crate::owned::{Form, Owned, State};
 use crate::plan::{self, Action, Changes, Facts, Wanted};
 use crate::point::Point;
+use crate::refit::Refit;
 use crate::renames::Escape;
-use crate::standby::{Claimed, Ledger, Update};
+use crate::standby::{Claimed, Found, Ledger, Listing, Update};
 use crate::withheld::{self, Withheld};
 
 /// One attempt at a step.
@@ -58,6 +64,9 @@ struct Decision {
     name: Namespace,
     action: Action,
     owned: Option<Owned>,
+    refit: Refit,
+    /// Whether its backup was read completely for this decision.
+    is_read: bool,
 }
 
 /// Runs up to `WRITERS` futures at once. After an error it starts no more, but awaits the running ones: the write of a dropped
@@ -88,9 +97,11 @@ fn foreign_collection_error(name: &Namespace) -> FollowError {
 impl Step<'_> {
     /// Returns remarks for users.
     pub async fn run(&self, ledger: &mut Ledger) -> Result<Vec<String>, FollowError> {
+        self.rename_all(ledger).boxed().await?;
         let decisions = self.decide_all(ledger).await?;
-        let actions = self.begin(ledger, decisions).await?;
-        self.change_all(ledger, &actions).await?;
+        let entries = decisions.iter().filter_map(|decision| decision.owned.clone());
+        self.begin(ledger, entries.collect()).await?;
+        self.change_all(ledger, decisions).await?;
         self.drop_condemned(ledger).await?;
         self.claim_names(ledger).await?;
         let remarks = loading::load_new(self.target, ledger, self.to, self.watcher)
@@ -135,28 +146,54 @@ impl Step<'_> {
         }
     }
 
+    fn has_rule(&self, name: &Namespace) -> bool {
+        self.data(name).is_some_and(|data| self.to.has_rule(data))
+    }
+
+    /// The collection of the backup whose documents an entry has. For an entry of an older release, its fingerprint shows that.
+    fn uuid_in_backup(&self, owned: &Owned) -> Option<CollectionUuid> {
+        owned.uuid_in_backup.or_else(|| {
+            let points = self.origins().into_iter().chain([self.to]);
+            let mut namesakes = points.filter_map(|point| point.followed.get(&owned.name));
+            namesakes
+                .find(|namesake| namesake.shape.fixed == owned.shape.fixed)?
+                .item
+                .uuid()
+        })
+    }
+
     /// What is known of the changes of a collection. The origin that tells the least decides.
-    fn changes(&self, name: &Namespace) -> Changes {
-        let by_origin = self
-            .origins()
-            .into_iter()
-            .map(|origin| self.changes_since(origin, name));
+    fn changes(&self, owned: &Owned) -> Changes {
+        let Some(new) = self
+            .data(&owned.name)
+            .filter(|new| self.uuid_in_backup(owned) == Some(new.uuid))
+        else {
+            return Changes::Unknown;
+        };
+        let by_origin = self.origins().into_iter().map(|origin| self.changes_since(origin, new));
         by_origin.max().unwrap_or(Changes::Unknown)
     }
 
-    fn changes_since(&self, from: &Point, name: &Namespace) -> Changes {
-        let Some(new) = self.data(name) else {
-            return Changes::Unknown;
+    fn changes_since(&self, from: &Point, new: &PointInTimeCollection) -> Changes {
+        // Rules go by names.
+        let has_same_rule = |old: &PointInTimeCollection| {
+            old.namespace == new.namespace || !(from.has_rule(old) || self.to.has_rule(new))
         };
-        let old = from.followed.get(name).and_then(|old| old.item.data.as_ref());
-        if old.is_none_or(|old| old.uuid != new.uuid || old.namespace != new.namespace) {
+        if !from.collection(new.uuid).is_some_and(has_same_rule) {
             return Changes::Unknown;
         }
-        match self.to.dataset.records_since(&from.dataset, &new.namespace) {
+        match self.records_since(from, new) {
             Some(records) if records.is_empty() => Changes::None,
             Some(_) => Changes::Records,
             None => Changes::Differences,
         }
+    }
+
+    fn records_since(&self, from: &Point, new: &PointInTimeCollection) -> Option<NewRecords<'_>> {
+        let old = from.collection(new.uuid)?;
+        self.to
+            .dataset
+            .records_since(&from.dataset, &old.namespace, &new.namespace)
     }
 
     /// What the backup and the ledger alone ask for.
@@ -170,9 +207,9 @@ impl Step<'_> {
         let action = plan::action(Facts {
             owned,
             wanted,
-            changes: self.changes(name),
+            changes: owned.map_or(Changes::Unknown, |owned| self.changes(owned)),
             is_capped: self.data(name).is_some_and(PointInTimeCollection::is_capped),
-            has_rule: self.data(name).is_some_and(|data| self.to.has_rule(data)),
+            has_rule: self.has_rule(name),
             step: self.number,
             is_repeated: self.is_repeated || !self.abandoned.is_empty(),
         });
@@ -185,24 +222,46 @@ impl Step<'_> {
         }
     }
 
+    /// What the target has under these names, each looked up in the form of its entry if it has one.
+    async fn list(&self, ledger: &Ledger, names: Vec<Namespace>) -> Result<Listing, FollowError> {
+        let with_form = |name: Namespace| {
+            let form = match ledger.owned.get(&name) {
+                Some(owned) => owned.shape.form,
+                None => self.to.followed[&name].shape.form,
+            };
+            (name, form)
+        };
+        self.target.list(names.into_iter().map(with_form).collect()).await
+    }
+
     async fn decide_all(&self, ledger: &Ledger) -> Result<Vec<Decision>, FollowError> {
-        let mut deciding = Vec::new();
+        let mut planned = BTreeMap::new();
         for name in BTreeSet::from_iter(ledger.owned.keys().chain(self.to.followed.keys())) {
-            let owned = ledger.owned.get(name);
-            let action = self.planned(name, owned);
+            let action = self.planned(name, ledger.owned.get(name));
             if !matches!(action, Action::Nothing | Action::ContinueLoad) {
-                deciding.push(self.decide(name.clone(), action, owned.cloned()).boxed());
+                planned.insert(name.clone(), action);
             }
+        }
+
+        let listing = self.list(ledger, planned.keys().cloned().collect()).await?;
+        let mut deciding = Vec::new();
+        for (name, action) in planned {
+            let owned = ledger.owned.get(&name).cloned();
+            let found = listing.get(&name);
+            deciding.push(self.decide(name, action, owned, found).boxed());
         }
         let decisions = concurrently(deciding).await?;
 
-        // A renamed collection is dropped under one name, and loaded under another.
+        // A collection that has moved into another database is dropped under one name, and loaded under another.
         let drops_any = decisions.iter().any(|decision| decision.action == Action::Drop);
-        for Decision { name, action, .. } in &decisions {
+        for Decision {
+            name, action, is_read, ..
+        } in &decisions
+        {
             if matches!(action, Action::Load | Action::Reload) && ledger.mark.at.is_some() {
                 self.try_masks(name).await?;
             }
-            if *action == Action::Reload || drops_any && *action == Action::Load {
+            if !is_read && (*action == Action::Reload || drops_any && *action == Action::Load) {
                 self.require_readable(name).await?;
             }
         }
@@ -226,74 +285,100 @@ impl Step<'_> {
         Ok(())
     }
 
-    async fn require_free(&self, name: &Namespace) -> Result<(), FollowError> {
-        match self.target.identify(name, self.to.followed[name].shape.form).await? {
-            Some(_) => Err(foreign_collection_error(name)),
-            None => Ok(()),
-        }
-    }
-
     /// Corrects a planned action by what the target has.
-    async fn decide(&self, name: Namespace, planned: Action, owned: Option<Owned>) -> Result<Decision, FollowError> {
+    async fn decide(
+        &self,
+        name: Namespace,
+        planned: Action,
+        owned: Option<Owned>,
+        found: Option<&Found>,
+    ) -> Result<Decision, FollowError> {
+        let mut decision = Decision {
+            name,
+            action: planned,
+            owned: None,
+            refit: Refit::default(),
+            is_read: false,
+        };
         let Some(mut owned) = owned else {
-            self.require_free(&name).await?;
-            return Ok(Decision {
-                name,
-                action: planned,
-                owned: None,
-            });
+            return match found {
+                Some(_) => Err(foreign_collection_error(&decision.name)),
+                None => Ok(decision),
+            };
         };
 
-        self.adopt_unrecorded(&mut owned).await?;
+        self.adopt_unrecorded(&mut owned, found).await?;
         let needs_collection = !matches!(planned, Action::KeepOutdated | Action::Drop);
-        let action = if needs_collection && !self.confirm_presence(&owned).await? {
-            Action::Reload
-        } else if planned == Action::Compare {
-            self.compare(&name).await?
-        } else {
-            planned
-        };
-
-        match action {
-            Action::KeepOutdated => owned.state = State::Kept,
-            Action::Drop | Action::Reload => owned.state = State::Condemned,
-            _ => {
-                if planned == Action::Compare {
-                    owned.state = State::Loaded(self.number);
-                }
-                let wanted = &self.to.followed[&name].shape;
-                owned.shape.options.forget_differing(&wanted.options);
-                owned.shape.indexes.forget_differing(&wanted.indexes);
+        if needs_collection && !self.confirm_presence(&owned, found)? {
+            decision.action = Action::Reload;
+        }
+        if decision.action.is_in_place() {
+            match self.refit(&owned, found).await? {
+                Some(refit) => decision.refit = refit,
+                None => decision.action = Action::Reload,
             }
         }
-        Ok(Decision {
-            name,
-            action,
-            owned: Some(owned),
-        })
+        if decision.action == Action::Compare {
+            decision.action = self.compare(&owned).await?;
+            decision.is_read = true;
+        }
+
+        decision.owned = Some(self.entry_during_step(owned, &decision));
+        Ok(decision)
+    }
+
+    /// An entry forgets what is about to change, since an interruption leaves that either way.
+    fn entry_during_step(&self, mut owned: Owned, decision: &Decision) -> Owned {
+        match decision.action {
+            Action::KeepOutdated => {
+                return Owned {
+                    state: State::Kept,
+                    ..owned
+                };
+            }
+            Action::Drop | Action::Reload => {
+                return Owned {
+                    state: State::Condemned,
+                    ..owned
+                };
+            }
+            _ => {}
+        }
+
+        let wanted = &self.to.followed[&owned.name];
+        if decision.is_read && decision.action == Action::OnlyDefinitions {
+            owned.state = State::Loaded(self.number);
+            owned.adopt(&wanted.item, self.has_rule(&owned.name));
+        }
+        if owned.shape.fixed != wanted.shape.fixed {
+            owned.uuid_in_backup = self.uuid_in_backup(&owned);
+            owned.shape.fixed.clear();
+            if owned.shape.form.is_view() {
+                owned.state = State::CHANGING_VIEW;
+            }
+        }
+        owned.shape.options.forget_differing(&wanted.shape.options);
+        owned.shape.indexes.forget_differing(&wanted.shape.indexes);
+        owned
     }
 
     /// An interrupted load may have created a collection without recording its UUID. It has then written no document yet.
-    async fn adopt_unrecorded(&self, owned: &mut Owned) -> Result<(), FollowError> {
-        if !matches!(owned.state, State::Loading(_)) {
-            return Ok(());
-        }
-
-        let found = self.target.identify(&owned.name, owned.shape.form).await?;
-        if found.is_some() && self.target.is_blank(owned).await? {
-            owned.identity = found;
+    async fn adopt_unrecorded(&self, owned: &mut Owned, found: Option<&Found>) -> Result<(), FollowError> {
+        if let (State::Loading(_), Some(found)) = (owned.state, found)
+            && self.target.is_blank(owned).await?
+        {
+            owned.identity = Some(found.identity.clone());
         }
         Ok(())
     }
 
     /// Whether the target still has a collection, whose UUID all further commands then name. Fails if another has its name.
-    async fn confirm_presence(&self, owned: &Owned) -> Result<bool, FollowError> {
-        let found = self.target.identify(&owned.name, owned.shape.form).await?;
-        if found.is_none() {
+    fn confirm_presence(&self, owned: &Owned, found: Option<&Found>) -> Result<bool, FollowError> {
+        let Some(found) = found else {
             // Servers do not list a view on buckets.
             return Ok(owned.shape.form == Form::ViewOnBuckets);
-        }
-        if found != owned.identity {
+        };
+        if owned.identity.as_ref() != Some(&found.identity) {
             return Err(foreign_collection_error(&owned.name));
         }
 
@@ -302,7 +387,8 @@ impl Step<'_> {
     }
 
     /// Decides by the digests of a collection in the backup and at the target.
-    async fn compare(&self, name: &Namespace) -> Result<Action, FollowError> {
+    async fn compare(&self, owned: &Owned) -> Result<Action, FollowError> {
+        let name = &owned.name;
         let Some(data) = self.data(name) else {
             return Ok(Action::Reload);
         };
@@ -319,21 +405,35 @@ impl Step<'_> {
         };
 
         let collection = self.target.plan_of(&self.to.followed[name].item).data;
-        Ok(
-            match read_back::compare(&self.target.guarded, &collection, digest, None).await? {
-                None => Action::OnlyDefinitions,
-                Some(_) => Action::Reload,
-            },
-        )
+        let is_at = async |digest| {
+            let difference = read_back::compare(&self.target.guarded, &collection, digest, None).await;
+            difference.map(|difference| difference.is_none())
+        };
+        if is_at(digest).await? {
+            return Ok(Action::OnlyDefinitions);
+        }
+
+        // An interrupted step may not have reached a capped collection, whose records then still fit.
+        if let Some(from) = self.from
+            && let Some(old) = from.collection(data.uuid)
+            && owned.is_current()
+            && self.abandoned.is_empty()
+            && self.changes(owned) == Changes::Records
+            && !self.has_rule(name)
+            && let Ok(beginning) = from.measure(old).await
+            && is_at(beginning.digest).await?
+        {
+            return Ok(Action::ApplyRecords);
+        }
+        Ok(Action::Reload)
     }
 
-    /// Opens the step in the mark, and stores the decisions in the ledger. This is the first write.
-    async fn begin(
-        &self,
-        ledger: &mut Ledger,
-        decisions: Vec<Decision>,
-    ) -> Result<BTreeMap<Namespace, Action>, FollowError> {
-        let mut update = Update::default();
+    /// Opens the step in the mark, and stores these entries in the ledger. This is the first write.
+    async fn begin(&self, ledger: &mut Ledger, owned: Vec<Owned>) -> Result<(), FollowError> {
+        let mut update = Update {
+            owned,
+            ..Update::default()
+        };
         if !self.is_repeated {
             update.mark = Some(Mark {
                 step: self.number,
@@ -343,73 +443,27 @@ impl Step<'_> {
             });
             update.cursor = Some(Cursor::default());
         }
-
-        let mut actions = BTreeMap::new();
-        for decision in decisions {
-            update.owned.extend(decision.owned);
-            actions.insert(decision.name, decision.action);
-        }
-        ledger.save(self.target, update).await?;
-        Ok(actions)
+        ledger.save(self.target, update).await
     }
 
-    async fn change_all(&self, ledger: &mut Ledger, actions: &BTreeMap<Namespace, Action>) -> Result<(), FollowError> {
+    async fn change_all(&self, ledger: &mut Ledger, decisions: Vec<Decision>) -> Result<(), FollowError> {
         self.watcher.doing("writing changes");
         let mut changing = Vec::new();
-        for (name, action) in actions {
-            if matches!(
-                action,
-                Action::OnlyDefinitions | Action::ApplyRecords | Action::CopyDifferences
-            ) {
-                changing.push(self.change_or_condemn(ledger.owned[name].clone(), *action).boxed());
+        for Decision {
+            action, owned, refit, ..
+        } in decisions
+        {
+            if let Some(owned) = owned
+                && action.is_in_place()
+            {
+                changing.push(self.change_or_condemn(owned, action, refit).boxed());
             }
         }
-        let owned = concurrently(changing).await?;
-        ledger
-            .save(
-                self.target,
-                Update {
-                    owned,
-                    ..Update::default()
-                },
-            )
-            .await
-    }
-
-    /// Changes a collection in place, or marks it for a reload if that is impossible. Returns its new entry.
-    async fn change_or_condemn(&self, mut owned: Owned, action: Action) -> Result<Owned, FollowError> {
-        match self.change(&owned, action).boxed().await {
-            Ok(()) => owned.shape.options = self.to.followed[&owned.name].shape.options.clone(),
-            Err(Setback::Error(error)) => return Err(error),
-            Err(Setback::Reload(why)) => {
-                tracing::info!(collection = %owned.name, "the follower loads a collection again: {why}");
-                self.require_readable(&owned.name).await?;
-                owned.state = State::Condemned;
-            }
-        }
-        Ok(owned)
-    }
-
-    async fn change(&self, owned: &Owned, action: Action) -> Result<(), Setback> {
-        let wanted = &self.to.followed[&owned.name];
-        for index in owned.shape.indexes.differing(&wanted.shape.indexes) {
-            self.target.drop_index(&owned.name, index.into()).await?;
-        }
-        let options = owned.shape.options.differing(&wanted.shape.options);
-        if !options.is_empty() {
-            self.target.set_options(&wanted.item, &options).await?.or_reload()?;
-        }
-
-        let Some((from, data)) = self.from.zip(wanted.item.data.as_ref()) else {
-            return Ok(());
+        let update = Update {
+            owned: concurrently(changing).await?,
+            ..Update::default()
         };
-        let records = self.to.dataset.records_since(&from.dataset, &data.namespace);
-        let writer = Writer::new(self.target, self.to, &wanted.item, data, self.scratch);
-        match (action, &records) {
-            (Action::OnlyDefinitions, _) => Ok(()),
-            (Action::ApplyRecords, Some(records)) => writer.apply_records(records).await,
-            _ => writer.copy_differences(&self.origins()).await,
-        }
+        ledger.save(self.target, update).await
     }
 
     async fn drop_condemned(&self, ledger: &mut Ledger) -> Result<(), FollowError> {
@@ -436,17 +490,19 @@ impl Step<'_> {
 
     /// Enters the names that are about to be loaded into the ledger.
     async fn claim_names(&self, ledger: &mut Ledger) -> Result<(), FollowError> {
+        let mut new = Vec::from_iter(self.to.followed.keys().cloned());
+        new.retain(|name| !ledger.owned.contains_key(name));
+        // Hours may have passed since the decision.
+        if let Some(taken) = self.list(ledger, new.clone()).await?.keys().next() {
+            return Err(foreign_collection_error(taken));
+        }
+
         let mut update = Update::default();
-        for (name, followed) in &self.to.followed {
-            if !ledger.owned.contains_key(name) {
-                // Hours may have passed since the decision.
-                self.require_free(name).await?;
-                let ruled = self.data(name).filter(|data| self.to.has_rule(data));
-                update.owned.push(Owned {
-                    ruled_uuid: ruled.map(|data| data.uuid.to_string()),
-                    ..Owned::loading(&followed.item, &followed.shape, self.number)
-                });
-            }
+        for name in new {
+            let followed = &self.to.followed[&name];
+            let mut owned = Owned::loading(&followed.item, &followed.shape, self.number);
+            owned.adopt(&followed.item, self.has_rule(&name));
+            update.owned.push(owned);
         }
         ledger.save(self.target, update).await
     }
@@ -492,7 +548,7 @@ impl Step<'_> {
 
         if let Some(first) = chosen.items.first() {
             self.watcher.doing(&format!("building indexes of {}", first.to));
-            loading::complete(self.target, self.to, &chosen, &mut changed).await?;
+            loading::complete(self.target, self.to, &chosen, &mut changed, &[]).await?;
         }
         Ok(changed)
     }

@@ -45,6 +45,9 @@ pub trait Backup: Sync {
     /// Whether the deployment is a sharded cluster.
     fn is_cluster(&self) -> bool;
 
+    /// The version that the source has last reported, as in `buildInfo.version`.
+    fn source_version(&self) -> String;
+
     /// Space for what does not fit into memory.
     fn scratch(&self) -> &Arc<dyn Blocks>;
 }

@@ -71,10 +71,20 @@ pub struct Differences<'a> {
 impl<'a> Differences<'a> {
     /// Compares the collections that have this name.
     pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, RequestError> {
-        let old = from.parts(name);
+        Differences::across_rename(name, from, name, to)
+    }
+
+    /// Compares the collection `former` of one instant with the collection `name` of another.
+    pub fn across_rename(
+        former: &Namespace,
+        from: &'a Dataset,
+        name: &Namespace,
+        to: &'a Dataset,
+    ) -> Result<Self, RequestError> {
+        let old = from.parts(former);
         let new = to.parts(name);
         let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
-        let has_same_chunks = from.chunks(name) == to.chunks(name);
+        let has_same_chunks = from.chunks(former) == to.chunks(name);
 
         let mut candidates = Candidates::default();
         for shard in shards {
@@ -98,7 +108,7 @@ impl<'a> Differences<'a> {
             candidates,
             upcoming: UpcomingKeys::default(),
             prefetch: Prefetch::default(),
-            before: from.by_key(name)?,
+            before: from.by_key(former)?,
             after: to.by_key(name)?,
             found: Vec::new(),
             resume_after: None,

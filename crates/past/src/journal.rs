@@ -15,13 +15,13 @@ use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
 use headwater_point::naming::Namespaces;
+use headwater_point::spool::{Rows, Sorted, Spool};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_store::blocks::Blocks;
 
 use super::check_memory;
 use super::replay::{Detail, Event, Origin};
-use super::spool::{Rows, Sorted, Spool};
 
 /// An encoded step has the index of its operation in this list.
 const OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operation::Delete];
@@ -193,7 +193,7 @@ impl Journal {
             member,
         };
         let sort_key = [&collection.0, key.as_bytes(), &at.0.to_be_bytes()].concat();
-        self.steps.push(sort_key, step.encode()).await
+        Ok(self.steps.push(sort_key, step.encode()).await?)
     }
 
     /// Sorts the changes.
@@ -222,7 +222,7 @@ impl Histories {
         patterns_for(self.trails.values().flat_map(|trail| &trail.names))
     }
 
-    pub(super) fn read(&self) -> Reader<'_> {
+    pub(super) fn read(&self) -> Reader {
         Reader {
             rows: self.steps.read(),
             prefix: None,
@@ -240,15 +240,15 @@ pub(super) fn patterns_for<'a>(names: impl Iterator<Item = &'a Namespace>) -> Re
 }
 
 /// Reads histories, by ascending collections and keys.
-pub(super) struct Reader<'a> {
-    rows: Rows<'a>,
+pub(super) struct Reader {
+    rows: Rows,
     /// The collection and the key of the current document.
     prefix: Option<Bytes>,
     /// Its steps that were read ahead.
     ahead: VecDeque<Step>,
 }
 
-impl Reader<'_> {
+impl Reader {
     /// Goes to the next document of a collection.
     pub async fn next_document(&mut self, collection: CollectionUuid) -> Result<Option<DocumentKey>, RequestError> {
         self.ahead.clear();

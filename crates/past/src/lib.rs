@@ -37,7 +37,6 @@ pub mod scan;
 pub mod search;
 pub mod selector;
 pub mod source_diff;
-pub mod spool;
 pub mod stretches;
 pub mod undo;
 pub mod versions;

@@ -84,6 +84,9 @@ impl Resumable for Listing {
         if let Some(member) = dataset.members.first() {
             out.send(PastLine::ServerVersion(member.source_version().to_owned()))
                 .await?;
+            if let Some(warning) = headwater_query::unknown_rules_warning(member.source_version()) {
+                out.warn(warning).await?;
+            }
         }
         out.batch(all, None).await
     }

@@ -115,6 +115,13 @@ impl Resumable for Query {
                 .await?;
         }
 
+        let version = dataset.members.first().map(|member| member.source_version());
+        if let Some(warning) = version.and_then(headwater_query::unknown_rules_warning)
+            && self.position.is_none()
+        {
+            out.warn(warning).await?;
+        }
+
         let project = |document: &[u8]| match &projection {
             Some(projection) => projection.apply(document).map_err(RequestError::invalid),
             None => Ok(document.to_vec()),

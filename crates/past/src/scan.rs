@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_point::naming::Namespaces;
-use headwater_point::source::Source;
+use headwater_point::source::Rows;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, ScanRequest};
 use headwater_query::Filter;
@@ -67,7 +67,7 @@ impl Scan {
 
     async fn scan_in_insertion_order(&mut self, part: &Part, out: &Lines) -> Result<(), RequestError> {
         let after = self.position.clone().map(|(key, _)| key.0);
-        let mut rows = part.data.rows(part.uuid, after).await.map_err(RequestError::internal)?;
+        let mut rows = part.data.first_capped_rows(part.uuid, after);
         loop {
             let batch = rows.next_batch().await.map_err(RequestError::internal)?;
             if batch.is_empty() {

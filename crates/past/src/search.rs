@@ -45,7 +45,7 @@ pub async fn changes(
     out: &Lines,
 ) -> Result<Found, RequestError> {
     let mut selector = Selector::new(&request.selection())?;
-    selector.find_transactions(backup, out).await?;
+    selector.prepare(backup, out).await?;
 
     let search = Search {
         backup,

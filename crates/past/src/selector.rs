@@ -14,7 +14,7 @@ use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
-use headwater_query::{Collation, Filter};
+use headwater_query::{Collation, Context, Filter, unknown_rules_warning};
 
 use super::Lines;
 use super::backup::{Backup, all_stretches};
@@ -66,22 +66,30 @@ pub struct Selector {
     transaction: Option<(u128, i64)>,
     /// A change is selected only if it meets all of these.
     filters: Vec<(Filter, Side)>,
+    filter_texts: Vec<(String, Side)>,
+}
+
+/// Parses filters as a source of this version means them.
+fn parse_filters(texts: &[(String, Side)], version: &str) -> Result<Vec<(Filter, Side)>, RequestError> {
+    let context = Context::new(&Collation::simple()).with_version(version);
+    let parse = |text| parse_option("filter", text, |spec| Filter::parse_in(spec, &context));
+    texts.iter().map(|(text, side)| Ok((parse(text)?, *side))).collect()
 }
 
 impl Selector {
     /// Checks a selection before anything is read.
     pub fn new(selection: &Selection) -> Result<Selector, RequestError> {
-        let mut filters = Vec::new();
-        for (text, side) in [
+        let filter_texts = [
             (&selection.filter, Side::Either),
             (&selection.filter_before, Side::Before),
             (&selection.filter_after, Side::After),
-        ] {
-            if let Some(text) = text {
-                let filter = parse_option("filter", text, |spec| Filter::parse(spec, &Collation::simple()))?;
-                filters.push((filter, side));
-            }
-        }
+        ];
+        let filter_texts = Vec::from_iter(
+            filter_texts
+                .into_iter()
+                .filter_map(|(text, side)| Some((text.clone()?, side))),
+        );
+        let filters = parse_filters(&filter_texts, "")?;
 
         if selection.written_by.len() > limits::UNDONE_RUNS_MAX {
             let limit = limits::UNDONE_RUNS_MAX;
@@ -140,11 +148,24 @@ impl Selector {
             session: selection.session.as_deref().map(session).transpose()?,
             transaction: selection.transaction.as_deref().map(transaction).transpose()?,
             filters,
+            filter_texts,
         })
     }
 
+    /// Completes the selection by what only the backup knows.
+    pub(crate) async fn prepare(&mut self, backup: &dyn Backup, out: &Lines) -> Result<(), RequestError> {
+        let version = backup.source_version();
+        self.filters = parse_filters(&self.filter_texts, &version)?;
+        if let Some(warning) = unknown_rules_warning(&version)
+            && self.has_filter()
+        {
+            out.warn(warning).await?;
+        }
+        self.find_transactions(backup, out).await
+    }
+
     /// Reads which transactions the incident has. Until then, only the changes that its rules name are selected.
-    pub(crate) async fn find_transactions(&mut self, backup: &dyn Backup, out: &Lines) -> Result<(), RequestError> {
+    async fn find_transactions(&mut self, backup: &dyn Backup, out: &Lines) -> Result<(), RequestError> {
         let Some(incident) = self.incident.as_ref().filter(|id| id.has_whole_transactions) else {
             return Ok(());
         };

@@ -2,7 +2,8 @@
 //!
 //! A batch is one transaction that reads its documents and then writes them. That is the compare-and-set: an application's
 //! write in between aborts the transaction, and a later one waits for it. A condition in the query could not do this, since it
-//! takes `1.0` for `1`. A batch that fails is halved until the cause is one *unit*: writes that must stay together.
+//! takes `1.0` for `1`. The `TransactionWriter` halves a batch that fails, until the cause is one *unit*: writes that must stay
+//! together.
 //!
 //! Inserts are several times faster without a transaction, so only those that fail there get one.
 
@@ -16,19 +17,19 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_model::limits::transactions::BESIDE_APPLICATIONS;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::error::RequestError;
+use headwater_point::spool::{Rows, Spool};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restore::load::ErrorClass;
+use headwater_restore::load::transaction_writer::{Abort, Attempt, Size, TransactionWriter, Work, obstacle};
 use tokio::time::Instant;
 
-use super::spool::{Rows, Sorted, Spool};
 pub use plan::Writes;
 use plan::{Tried, Unit, Write, sequence};
 pub use session::Session;
 use session::{Found, TransactionError};
-
-/// The pause after a failed attempt is this, times the attempts so far: half a second in all, longer than most transactions.
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// What became of a write.
 pub(super) enum Outcome<C> {
@@ -76,119 +77,129 @@ impl Writes {
         purpose: &mut impl Purpose,
     ) -> Result<(), RequestError> {
         // After a round without any success, one last round records the rejections.
-        let mut rejected = None;
+        let mut units = self.units.read();
         let mut is_last = false;
+        let live = session.live;
+        let writer = TransactionWriter::new(BESIDE_APPLICATIONS);
         loop {
             let mut round = Round {
                 writes: self,
+                session,
+                purpose,
+                units,
+                waiting: VecDeque::new(),
+                failed: Vec::new(),
                 rejected: (!is_last).then(|| Spool::new(&self.scratch)),
                 has_written: false,
             };
-            round
-                .run(rejected.as_ref().unwrap_or(&self.units), session, purpose)
-                .await?;
+            writer.write(&live.target, &mut round).await?;
 
             let Some(again) = round.rejected else { return Ok(()) };
-            rejected = Some(again.finish());
+            units = again.finish().read();
             is_last = !round.has_written;
         }
     }
 }
 
 /// One pass over the units that are left.
-struct Round<'a> {
+struct Round<'a, 's, P> {
     writes: &'a Writes,
+    session: &'a mut Session<'s>,
+    purpose: &'a mut P,
+    /// The units that no batch has had yet.
+    units: Rows,
+    /// The units that come before those.
+    waiting: VecDeque<Unit>,
+    /// The units to which the last abort is due. They come first of all.
+    failed: Vec<Unit>,
     /// The units for the next round; `None` in the last one.
     rejected: Option<Spool>,
     has_written: bool,
 }
 
-impl Round<'_> {
-    /// Writes the units in batches. A failed batch goes back to the front of `waiting`, and the next one is half as large.
-    ///
-    /// A single unit that keeps meeting other writers ends as `Busy`, and one that the server rejects waits for the next round.
-    /// Too many transient errors in a row end the whole run.
-    async fn run(
-        &mut self,
-        units: &Sorted,
-        session: &mut Session<'_>,
-        purpose: &mut impl Purpose,
-    ) -> Result<(), RequestError> {
-        let mut rows = units.read();
-        let mut waiting = VecDeque::new();
-        let mut batch_limit = limits::WRITE_BATCH_FIRST_DOCUMENTS;
-        // The attempts since the last outcome that met another writer, and those that had a transient error.
-        let mut contended = 0;
-        let mut transient_errors = 0;
+impl<P: Purpose> Work for Round<'_, '_, P> {
+    type Error = RequestError;
+
+    async fn attempt(&mut self, size: Size) -> Result<Attempt, RequestError> {
+        let failed = std::mem::take(&mut self.failed);
+        self.put_back(failed);
+        let mut batch = self.next_batch(size.documents).await?;
+        if batch.is_empty() {
+            return Ok(Attempt::NothingLeft);
+        }
+
+        let documents = writes_of(&batch).len();
+        if let Some(left) = self.try_plain_inserts(&mut batch).await? {
+            self.put_back(left);
+            // Nobody waits for these documents, so their time does not count.
+            let took = Duration::ZERO;
+            return Ok(Attempt::Committed { documents, took });
+        }
 
         loop {
-            let mut batch = self.next_batch(&mut waiting, &mut rows, batch_limit).await?;
-            let count: usize = batch.iter().map(|unit| unit.writes.len()).sum();
-            if batch.is_empty() {
-                return Ok(());
-            }
-
-            if let Some(left) = self.try_plain_inserts(&mut batch, session, purpose).await? {
-                batch_limit = (batch_limit * 2).min(limits::WRITE_BATCH_DOCUMENTS);
-                waiting = left.into_iter().chain(waiting).collect();
-                continue;
-            }
-
             let began = Instant::now();
-            let attempt = self.transact(&batch, session, purpose).await;
-            batch_limit = match &attempt {
-                Ok(_) => next_size(batch_limit, began.elapsed()),
-                Err(_) => {
-                    session.abort().await;
-                    (count.min(batch_limit) / 2).max(1)
+            let error = match self.writes.transact(&batch, self.session, self.purpose).await {
+                Ok(outcomes) => {
+                    let took = began.elapsed();
+                    self.record(&batch, outcomes).await?;
+                    return Ok(Attempt::Committed { documents, took });
                 }
+                Err(error) => error,
             };
+            self.session.abort().await;
 
-            // If the server names the write that it rejected, only that unit stays in the batch, and the others are tried again.
-            if let Err(TransactionError::Rejected(_, Some(number))) = &attempt {
-                let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
-                waiting = others.chain(waiting).collect();
+            let (class, message, culprit) = match error {
+                TransactionError::BypassChanged => continue,
+                TransactionError::Fatal(error) => return Err(error),
+                TransactionError::Rejected(reason, number) => (ErrorClass::Content, reason, number),
+                TransactionError::Aborted(class, message) => (class, message, None),
+            };
+            // If the server names the write that it rejected, only that unit has failed.
+            if let Some(number) = culprit {
+                let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != number));
+                self.put_back(others.collect());
             }
 
-            contended += u32::from(batch.len() == 1 && matches!(attempt, Err(TransactionError::Contended)));
-            transient_errors += u32::from(matches!(attempt, Err(TransactionError::Transient(_))));
-            let outcomes = match (attempt, &batch[..]) {
-                (Ok(outcomes), _) => outcomes,
-                (Err(TransactionError::Fatal(error)), _) => return Err(error),
-                (Err(TransactionError::Transient(error)), _) if transient_errors == limits::WRITE_ATTEMPTS => {
-                    return Err(error);
-                }
-                (Err(TransactionError::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
-                    (0..count).map(|_| Outcome::Busy).collect()
-                }
-                (Err(TransactionError::Rejected(reason, _)), [unit]) => self.reject(unit, &reason).await?,
-                (Err(_), _) => {
-                    waiting = batch.into_iter().chain(waiting).collect();
-                    tokio::time::sleep(PAUSE * (contended + transient_errors)).await;
-                    continue;
-                }
-            };
+            self.failed = batch;
+            return Ok(Attempt::Aborted(Abort {
+                documents,
+                is_divisible: self.failed.len() > 1,
+                class,
+                message,
+            }));
+        }
+    }
 
-            contended = 0;
-            transient_errors = 0;
-            self.record(&batch, outcomes, purpose).await?;
+    /// A unit that keeps meeting other writers ends as `Busy`, and one that the server rejects waits for the next round. Any other
+    /// error ends the whole run.
+    async fn give_up(&mut self, abort: Abort) -> Result<(), RequestError> {
+        let batch = std::mem::take(&mut self.failed);
+        let outcomes = match (abort.class, &batch[..]) {
+            (ErrorClass::Conflict, [unit]) => unit.writes.iter().map(|_| Outcome::Busy).collect(),
+            (ErrorClass::Content | ErrorClass::TooLarge, [unit]) => self.reject(unit, &abort.message).await?,
+            _ => return Err(RequestError::new(RequestErrorKind::Unavailable, obstacle(&abort))),
+        };
+        self.record(&batch, outcomes).await
+    }
+}
+
+impl<P: Purpose> Round<'_, '_, P> {
+    fn put_back(&mut self, units: Vec<Unit>) {
+        for unit in units.into_iter().rev() {
+            self.waiting.push_front(unit);
         }
     }
 
     /// Takes units of one shard until they have `limit` writes: first those that are `waiting` for another attempt,
     /// then new ones.
-    async fn next_batch(
-        &self,
-        waiting: &mut VecDeque<Unit>,
-        rows: &mut Rows<'_>,
-        limit: usize,
-    ) -> Result<Vec<Unit>, RequestError> {
+    async fn next_batch(&mut self, limit: usize) -> Result<Vec<Unit>, RequestError> {
+        let waiting = &mut self.waiting;
         let mut batch = Vec::<Unit>::new();
         let mut count = 0;
         let mut bytes = 0;
         while count < limit && bytes < limits::WRITE_BATCH_BYTES {
             if waiting.is_empty() {
-                waiting.extend(Unit::read(rows).await?);
+                waiting.extend(Unit::read(&mut self.units).await?);
             }
             let Some(unit) = waiting.pop_front() else { break };
 
@@ -205,29 +216,19 @@ impl Round<'_> {
         Ok(batch)
     }
 
-    async fn record<P: Purpose>(
-        &mut self,
-        batch: &[Unit],
-        outcomes: Vec<Outcome<P::Conflict>>,
-        purpose: &mut P,
-    ) -> Result<(), RequestError> {
+    async fn record(&mut self, batch: &[Unit], outcomes: Vec<Outcome<P::Conflict>>) -> Result<(), RequestError> {
         for (write, outcome) in writes_of(batch).into_iter().zip(outcomes) {
             self.has_written |= matches!(outcome, Outcome::Written);
-            purpose
+            self.purpose
                 .record(&self.writes.destinations[write.destination].name, write, outcome)
                 .await?;
         }
-        purpose.report().await
+        self.purpose.report().await
     }
 
     /// Writes a batch without a transaction, and returns the units that need one after all. Returns `None`, and writes nothing,
     /// unless the batch has only plain inserts.
-    async fn try_plain_inserts(
-        &mut self,
-        batch: &mut Vec<Unit>,
-        session: &mut Session<'_>,
-        purpose: &mut impl Purpose,
-    ) -> Result<Option<Vec<Unit>>, RequestError> {
+    async fn try_plain_inserts(&mut self, batch: &mut Vec<Unit>) -> Result<Option<Vec<Unit>>, RequestError> {
         let destinations = &self.writes.destinations;
         if batch.iter().any(|unit| unit.plain_insert(destinations).is_none()) {
             return Ok(None);
@@ -236,7 +237,7 @@ impl Round<'_> {
         for units in batch.chunk_by_mut(|a, b| a.writes[0].destination == b.writes[0].destination) {
             let documents = units.iter().filter_map(|unit| unit.plain_insert(destinations).cloned());
             let to = &destinations[units[0].writes[0].destination];
-            let rejected = session.insert(to, &Vec::from_iter(documents)).await;
+            let rejected = self.session.insert(to, &Vec::from_iter(documents)).await;
             for (number, unit) in units.iter_mut().enumerate() {
                 unit.tried = match &rejected {
                     None => Tried::Unknown,
@@ -249,7 +250,7 @@ impl Round<'_> {
         // A unit that is still `Tried::Never` had no failed attempt, so it is written.
         let left = batch.extract_if(.., |unit| unit.tried != Tried::Never).collect();
         let outcomes = batch.iter().map(|_| Outcome::Written).collect();
-        self.record(batch, outcomes, purpose).await?;
+        self.record(batch, outcomes).await?;
         Ok(Some(left))
     }
 
@@ -267,7 +268,9 @@ impl Round<'_> {
         }
         Ok(Vec::new())
     }
+}
 
+impl Writes {
     /// Reads, compares and writes a batch in one transaction. Returns the outcome of each write, in order.
     async fn transact<P: Purpose>(
         &self,
@@ -275,7 +278,7 @@ impl Round<'_> {
         session: &mut Session<'_>,
         purpose: &P,
     ) -> Result<Vec<Outcome<P::Conflict>>, TransactionError> {
-        let destinations = &self.writes.destinations;
+        let destinations = &self.destinations;
         session.begin().await?;
         let found = session.read(&writes_of(batch), destinations).await?;
 
@@ -321,7 +324,7 @@ impl Round<'_> {
 
     /// A write as it applies to the live document.
     fn decide<P: Purpose>(&self, write: &Write, found: &Found, purpose: &P) -> Result<Write, P::Conflict> {
-        let to = &self.writes.destinations[write.destination];
+        let to = &self.destinations[write.destination];
         let found = self.live_documents(write, found);
         let live = found
             .iter()
@@ -343,31 +346,4 @@ impl Round<'_> {
 
 fn writes_of(batch: &[Unit]) -> Vec<&Write> {
     batch.iter().flat_map(|unit| &unit.writes).collect()
-}
-
-/// The size of the next transaction, after one that has committed.
-fn next_size(size: usize, took: Duration) -> usize {
-    let aim = Duration::from_millis(limits::WRITE_BATCH_MILLISECONDS);
-    let fitting = (size as f64 * aim.div_duration_f64(took)) as usize;
-    fitting
-        .clamp(limits::WRITE_BATCH_FIRST_DOCUMENTS, limits::WRITE_BATCH_DOCUMENTS)
-        .min(size * 2)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn transactions_grow_only_while_they_are_quick() {
-        for (size, milliseconds, wanted) in [
-            (1, 900, 2),
-            (100, 0, 200),
-            (800, 50, 1000),
-            (1000, 500, 500),
-            (200, 5000, 100),
-        ] {
-            assert_eq!(next_size(size, Duration::from_millis(milliseconds)), wanted);
-        }
-    }
 }

@@ -15,6 +15,7 @@
 //! * [`timeseries`]: time-series collections as their users see them (pure).
 //! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
 //! * [`skipping`]: a source that goes on behind lost ranges.
+//! * [`spool`]: sorts more rows than fit into memory.
 //! * [`definitions`]: options and indexes, also with text that is not UTF-8 (pure).
 //!
 //! ```
@@ -39,4 +40,5 @@ pub mod rules;
 pub mod search;
 pub mod skipping;
 pub mod source;
+pub mod spool;
 pub mod timeseries;

@@ -155,6 +155,8 @@ pub struct PointInTimeData {
     undecided: Option<Undecided>,
     spawn: Option<Arc<dyn Spawn>>,
     stand_in: Option<StandIn>,
+    /// Whether the readers of capped collections may write to scratch storage.
+    sorts_in_scratch: bool,
 }
 
 /// Transactions of a sharded cluster that were prepared by an instant and whose outcome is not in the stored oplog. The
@@ -186,6 +188,8 @@ pub enum Extent {
     /// indexes. All others are only counted, which takes no memory and a fraction of the time; their documents cannot
     /// be read.
     Only(BTreeSet<CollectionUuid>),
+    /// Like `Only`, for readers that take only the first rows. Nothing is sorted for later ones, so scratch storage may be small.
+    Sampled(BTreeSet<CollectionUuid>),
     /// Like `Only`, and also the collections that have one of these names in the image or when they are created. No collection
     /// is counted, since that reads every block that changed.
     Named(Namespaces, BTreeSet<CollectionUuid>),
@@ -267,7 +271,8 @@ async fn materialize_unboxed(
     let source_version = image.source_version.clone();
     let image_at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
-    let is_counted = matches!(extent, Extent::Everything | Extent::Only(_));
+    let is_counted = matches!(extent, Extent::Everything | Extent::Only(_) | Extent::Sampled(_));
+    let sorts_in_scratch = !matches!(extent, Extent::Sampled(_));
 
     let mut skips = Skips::default();
     let mut head = match extent {
@@ -288,7 +293,7 @@ async fn materialize_unboxed(
             head.follow_only(BTreeSet::new());
             head
         }
-        Extent::Only(wanted) => {
+        Extent::Only(wanted) | Extent::Sampled(wanted) => {
             let keep: Keep = Box::new(move |uuid, name| {
                 wanted.contains(&uuid) || name.holds_definitions() || name.is_search_catalog()
             });
@@ -331,6 +336,7 @@ async fn materialize_unboxed(
         undecided,
         spawn: None,
         stand_in: None,
+        sorts_in_scratch,
     })
 }
 
@@ -521,6 +527,12 @@ impl PointInTimeData {
             .collect()
     }
 
+    /// Like [`Source::rows`] of a capped collection, for a reader that takes only the first of them.
+    pub fn first_capped_rows(&self, uuid: CollectionUuid, after: Option<Bytes>) -> impl Rows {
+        let may_spill = false;
+        CappedRows::new(&self.head, uuid, after, may_spill)
+    }
+
     /// The head, to apply more of the oplog to it.
     pub fn into_head(self) -> Head {
         self.head
@@ -563,7 +575,7 @@ impl Source for PointInTimeData {
             .ok_or(SourceError::Unknown(uuid))?
             .is_capped();
         let rows: Box<dyn Rows + 'a> = if capped {
-            Box::new(CappedRows::new(&self.head, uuid, after.clone()))
+            Box::new(CappedRows::new(&self.head, uuid, after.clone(), self.sorts_in_scratch))
         } else {
             Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.spawn.as_deref()).map_err(source_error)?)
         };

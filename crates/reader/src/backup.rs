@@ -61,6 +61,13 @@ impl Backup for Reading {
         self.subject.is_cluster()
     }
 
+    fn source_version(&self) -> String {
+        let set = self.subject.anchor();
+        let state = set.ctx.control.state();
+        let record = state.replica_sets.get(&set.id);
+        record.map(|record| record.source_version.clone()).unwrap_or_default()
+    }
+
     fn scratch(&self) -> &Arc<dyn Blocks> {
         &self.scratch
     }

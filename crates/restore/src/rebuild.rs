@@ -31,6 +31,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
 
+use crate::load::ErrorClass;
 use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::server_settings::{PARAMETERS, copy_parameters};
@@ -167,6 +168,7 @@ fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadErr
         return Ok(&new.config);
     }
     new.shards.get(shard).ok_or_else(|| LoadError::Refused {
+        class: ErrorClass::Content,
         what: format!("shard {shard}"),
         detail: "no target is specified for it".to_owned(),
     })
@@ -265,7 +267,7 @@ async fn join_shards(new: &NewCluster, members: &Members) -> Result<(), LoadErro
         let reply = target.run("admin", &command).await?;
         if let Err(detail) = crate::load::documents::duplicates(&reply, true) {
             let what = format!("the identity of shard {name}");
-            return Err(LoadError::Refused { what, detail });
+            return Err(LoadError::of_content(what, detail));
         }
     }
     Ok(())
@@ -280,6 +282,7 @@ pub(crate) fn identity(shard: &str, cluster_id: &bson::Bson, config: &str) -> Do
 /// servers know all shards. The UUIDs of the rows and of the shards' collections come from one catalog.
 async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
     let refused = |what: String, found: &Document| LoadError::Refused {
+        class: ErrorClass::Content,
         what,
         detail: format!("it says {found}"),
     };

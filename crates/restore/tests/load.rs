@@ -336,6 +336,38 @@ async fn a_load_that_was_interrupted_goes_on_at_its_cursor() {
 }
 
 #[tokio::test]
+async fn a_batch_of_small_documents_can_be_sent_again_and_a_geospatial_error_of_9_0_costs_only_its_index() {
+    let mongod = Mongod::start().await;
+    let mut tags = collection("shop.tags");
+    tags.options = doc! { "collation": { "locale": "de" } };
+    tags.indexes = vec![doc! { "v": 2, "key": { "n": 1 }, "name": "n_1" }].into();
+    let documents = (0..40_000).map(|n| {
+        bson::serialize_to_vec(&doc! { "_id": format!("{n:05}") })
+            .unwrap()
+            .into()
+    });
+    let source = InMemoryCollections::default().with(tags, documents.collect());
+    let chosen = chosen(&source, &[], false).await;
+
+    let fails = doc! { "failCommands": ["createIndexes"], "errorCode": 510 };
+    mongod
+        .run(
+            "admin",
+            doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": fails },
+        )
+        .await;
+    let first = loaded(&mongod, &source, &chosen, &settings()).await.unwrap();
+    assert!(first.left_out[0].starts_with("index n_1 of shop.tags"), "{first:?}");
+
+    // All documents had arrived, and no cursor had recorded that.
+    let cursor = serde_json::json!({ "stages": { "shop.tags": { "documents": { "after": null, "documents": 0, "bytes": 0 } } } });
+    let cursor = serde_json::from_value(cursor).unwrap();
+    let target = Target::new(&mongod.uri, 8).await.unwrap();
+    let again = load(&source, &chosen, &target, &settings(), cursor, &Kept::default()).await;
+    assert_eq!(again.unwrap().collections[0].documents, 40_000);
+}
+
+#[tokio::test]
 async fn what_is_at_the_target_is_refused_before_anything_is_written_or_dropped_when_asked() {
     let mongod = Mongod::start().await;
     mongod

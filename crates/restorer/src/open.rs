@@ -225,6 +225,9 @@ impl Opener for MemberOpener<'_> {
                 (shard, build(extent.clone()).await?)
             }
             (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, build(Extent::Only(uuids & wanted)).await?),
+            (Need::Earlier(shard, uuids), Extent::Sampled(wanted)) => {
+                (shard, build(Extent::Sampled(uuids & wanted)).await?)
+            }
             (Need::Earlier(shard, uuids), _) => (shard, build(Extent::Only(uuids.clone())).await?),
         };
         Ok(skip_damage_if_requested(Arc::new(data), shard, request, skipped))

@@ -2,6 +2,7 @@
 
 mod costs;
 mod gaps;
+mod in_place;
 mod losses;
 mod obstacles;
 mod operating;
@@ -10,3 +11,4 @@ mod random;
 mod safety;
 pub mod setup;
 mod steps;
+mod weak_targets;

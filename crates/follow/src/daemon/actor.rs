@@ -208,7 +208,7 @@ impl Run {
             tracing::warn!(restore = self.id, error, "a follower is held up");
         }
 
-        let reaction = self.setbacks.react(setback, self.promotion, self.phase);
+        let reaction = self.setbacks.react(setback, self.promotion, self.phase, Instant::now());
         if reaction != Reaction::Wait {
             self.session = None;
         }

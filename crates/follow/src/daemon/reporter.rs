@@ -196,6 +196,10 @@ impl Watcher for Reporter {
         activity.clone_into(&mut self.progress.lock().step);
     }
 
+    fn held_up(&self, reason: Option<&str>) {
+        self.set_error(reason.map(str::to_owned));
+    }
+
     fn loaded(&self, documents: u64, bytes: u64) {
         let mut progress = self.progress.lock();
         // More documents than before have arrived, so the obstacle is gone.

@@ -1,12 +1,17 @@
 //! Decides what a follower does after an error. Pure.
 
+use std::time::Duration;
+
 use headwater_cluster::followers::Promotion;
 use headwater_protocol::error::RequestError;
+use tokio::time::Instant;
 
 use crate::{FollowError, Phase};
 
-/// An error that seems to need a person stops a follower at this attempt. Before that, it may be a race with expiry or an election.
+/// An obstacle that the follower has established stops it at this attempt. Before that, it may be a race with expiry or an election.
 const ATTEMPTS: u32 = 3;
+/// A user waits for a promotion, so that ends if its target keeps failing for longer than an election and a restart take.
+const PROMOTION_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Why a turn of the actor has failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,13 +41,24 @@ pub(super) enum Reaction {
     Finish,
 }
 
-/// Counts the errors since the last success that seem to need a person.
+/// The errors since the last success.
 #[derive(Default)]
-pub(super) struct Setbacks(u32);
+pub(super) struct Setbacks {
+    /// How many of them need a person.
+    established: u32,
+    /// When the target first failed the promotion.
+    failing_since: Option<Instant>,
+}
 
 impl Setbacks {
     /// `phase` is that of the mark when this actor last saw it.
-    pub fn react(&mut self, setback: &Setback, promotion: Option<Promotion>, phase: Option<Phase>) -> Reaction {
+    pub fn react(
+        &mut self,
+        setback: &Setback,
+        promotion: Option<Promotion>,
+        phase: Option<Phase>,
+        now: Instant,
+    ) -> Reaction {
         let Setback::Target(error) = setback else {
             return Reaction::Wait;
         };
@@ -54,13 +70,19 @@ impl Setbacks {
             FollowError::NoMark if was_ending => Reaction::Finish,
             FollowError::NoMark | FollowError::Promoting => Reaction::Stop,
             FollowError::Interrupted(_) | FollowError::Fenced => Reaction::Reconnect,
+            FollowError::Failing(_)
+                if promotion.is_some() && now - *self.failing_since.get_or_insert(now) >= PROMOTION_PATIENCE =>
+            {
+                Reaction::Stop
+            }
+            FollowError::Failing(_) => Reaction::Reconnect,
             FollowError::Loss(_) => Reaction::Wait,
             // Unlike a promotion, a follower can go on to a later point.
             FollowError::NotYet(_) if promotion.is_none() => Reaction::Wait,
             FollowError::NotYet(_) | FollowError::Backup(_) | FollowError::Rejected(_) => {
-                self.0 += 1;
+                self.established += 1;
                 match error {
-                    _ if self.0 >= ATTEMPTS => Reaction::Stop,
+                    _ if self.established >= ATTEMPTS => Reaction::Stop,
                     // A new claim would be that of the promotion, after which the target could not follow again.
                     FollowError::NotYet(_) => Reaction::Wait,
                     _ => Reaction::Reconnect,
@@ -86,7 +108,8 @@ mod tests {
         });
         let setback = Setback::Target(error);
         let mut setbacks = Setbacks::default();
-        std::array::from_fn(|_| setbacks.react(&setback, promotion, None))
+        let began = Instant::now();
+        [0, 20, 86_400].map(|seconds| setbacks.react(&setback, promotion, None, began + Duration::from_secs(seconds)))
     }
 
     #[test]
@@ -104,6 +127,13 @@ mod tests {
     }
 
     #[test]
+    fn an_error_of_unknown_cause_ends_only_a_promotion() {
+        let failing = || FollowError::Failing(String::new());
+        assert_eq!(reactions(failing(), None), [Reconnect; 3]);
+        assert_eq!(reactions(failing(), Some(false)), [Reconnect, Reconnect, Stop]);
+    }
+
+    #[test]
     fn a_missing_mark_is_a_success_only_at_the_end_of_a_promotion() {
         let first = |has_arrived| reactions(FollowError::NoMark, has_arrived)[0];
         assert_eq!([None, Some(false), Some(true)].map(first), [Stop, Stop, Finish]);
@@ -114,7 +144,8 @@ mod tests {
             has_arrived: true,
             latest: None,
         });
-        let seen_in = |phase| Setbacks::default().react(&FollowError::NoMark.into(), arrived, Some(phase));
+        let seen_in =
+            |phase| Setbacks::default().react(&FollowError::NoMark.into(), arrived, Some(phase), Instant::now());
         assert_eq!([Phase::Promoting, Phase::Completing].map(seen_in), [Stop, Finish]);
     }
 }

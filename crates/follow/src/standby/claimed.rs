@@ -3,11 +3,12 @@
 //! Two things protect the target. The fence stops this process once another has claimed the mark. And a collection can be
 //! *bound*: commands for it then carry its UUID, so that they fail if someone has put another collection under its name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bson::raw::cstr;
-use bson::{Bson, Document, doc};
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, Document, doc};
 use bytes::Bytes;
 use headwater_model::owner::Role;
 use headwater_model::{Namespace, Ts};
@@ -17,21 +18,32 @@ use headwater_restore::load::create::{CreatePlan, plan_creation};
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::{code, error_code, majority};
-use headwater_restore::load::{NO_COLLECTION, Target, takes_transactions};
+use headwater_restore::load::{ErrorClass, NO_COLLECTION, Target, takes_transactions};
 
 use super::Standby;
 use super::commands::{Batch, Update, by_id, id_of};
-use super::fence::{Failure, Fence, Verdict, count_in, error_of};
+use super::failure::{Failure, Verdict, count_in, error_of};
+use super::fence::Fence;
 use crate::error::FollowError;
 use crate::owned::{Form, Owned, encoded, fingerprint};
 
 const INDEX_NOT_FOUND: i32 = 27;
 
+/// A collection or view that a target lists.
+pub(crate) struct Found {
+    /// See [`Owned::identity`].
+    pub identity: String,
+    pub options: Document,
+}
+
+/// What a target has under some names.
+pub(crate) type Listing = BTreeMap<Namespace, Found>;
+
 /// A target with a fence before its writes.
 pub(crate) struct Claimed {
     standby: Standby,
     fence: Arc<Fence>,
-    features: Features,
+    pub features: Features,
     /// The connection that checks the claim before each write.
     pub guarded: Target,
 }
@@ -83,22 +95,39 @@ impl Claimed {
 
     /// The [`Owned::identity`] of the collection or view that the target has under `name`; `None` if the server lists none.
     pub async fn identify(&self, name: &Namespace, form: Form) -> Result<Option<String>, FollowError> {
-        let buckets = Role::Buckets.of(name);
-        let mut names = vec![name.coll.as_str()];
-        if form == Form::TimeSeries {
-            names.push(&buckets.coll);
-        }
+        let mut listing = self.list(vec![(name.clone(), form)]).await?;
+        Ok(listing.remove(name).map(|found| found.identity))
+    }
 
-        let listed = self.guarded.existing_items(&name.db, &names).await?;
-        if let Some(uuid) = listed.iter().find_map(|entry| entry.uuid.clone()) {
-            return Ok(Some(uuid));
+    /// Looks names up, with one command for a thousand of each database.
+    pub async fn list(&self, names: Vec<(Namespace, Form)>) -> Result<Listing, FollowError> {
+        let buckets_of = |name: &Namespace, form: Form| (form == Form::TimeSeries).then(|| Role::Buckets.of(name));
+        let mut asked = Vec::new();
+        for (name, form) in &names {
+            asked.push(name.clone());
+            asked.extend(buckets_of(name, *form));
         }
+        let existing = self.guarded.existing_among(asked).await?;
 
-        // Only views lack a UUID.
-        let Some(view) = listed.into_iter().next() else {
-            return Ok(None);
-        };
-        Ok(Some(fingerprint(&encoded(&view.options.unwrap_or_default())?)))
+        let mut listing = Listing::new();
+        for (name, form) in names {
+            let own = existing.get(&name);
+            let buckets = buckets_of(&name, form).and_then(|buckets| existing.get(&buckets));
+            let Some(entry) = own.or(buckets) else { continue };
+
+            let options = entry.options.clone().unwrap_or_default();
+            let identity = match entry
+                .uuid
+                .as_ref()
+                .or(buckets.and_then(|buckets| buckets.uuid.as_ref()))
+            {
+                Some(uuid) => uuid.clone(),
+                // Only views lack a UUID.
+                None => fingerprint(&encoded(&options)?),
+            };
+            listing.insert(name, Found { identity, options });
+        }
+        Ok(listing)
     }
 
     /// Whether a name has what an interrupted load may have created without recording it: a view, or an empty collection.
@@ -157,8 +186,33 @@ impl Claimed {
                 return Err(error.into());
             }
         }
-        self.fence.uuids.lock().remove(name);
+        self.fence.forget(name);
         Ok(())
+    }
+
+    /// Gives a collection a free name in its database.
+    pub async fn rename(&self, owned: &Owned, to: &Namespace) -> Result<Verdict, FollowError> {
+        let mut command =
+            doc! { "renameCollection": owned.name.to_string(), "to": to.to_string(), "writeConcern": majority() };
+        if self.features.guards_writes()
+            && let Some(Ok(bytes)) = owned.identity.as_ref().map(hex::decode)
+        {
+            let subtype = BinarySubtype::Uuid;
+            command.insert("collectionUUID", Binary { subtype, bytes });
+        }
+
+        // After a lost reply the rename is repeated, and fails although it is done.
+        if let Err(error) = self.guarded.try_run("admin", &command).await
+            && self.identify(to, owned.shape.form).await? != owned.identity
+        {
+            // A user may have the rights to drop and to load, and lack this one.
+            if error_code(&error) == Some(code::UNAUTHORIZED) {
+                return Ok(Verdict::Rejected("the user may not rename it".to_owned()));
+            }
+            return Failure::of_error(&self.guarded, &format!("the rename to {to}"), &error).verdict();
+        }
+        self.fence.forget(&owned.name);
+        Ok(Verdict::Accepted)
     }
 
     /// Drops a database that has no collection or view.
@@ -207,7 +261,8 @@ impl Claimed {
     /// Runs `collMod`.
     pub async fn modify(&self, name: &Namespace, changes: Document) -> Result<Verdict, FollowError> {
         let mut command = doc! { "collMod": &name.coll, "writeConcern": majority() };
-        command.extend(changes);
+        // A stored command may have the name from before a rename.
+        command.extend(changes.into_iter().filter(|(field, _)| field != "collMod"));
         match self.guarded.try_run(&name.db, &command).await {
             Ok(_) => Ok(Verdict::Accepted),
             Err(error) if error_code(&error) == Some(INDEX_NOT_FOUND) => {
@@ -259,20 +314,19 @@ impl Claimed {
         Ok(found.into_iter().map(|document| document.into_bytes().into()).collect())
     }
 
-    /// A rejected batch has no effect if the item takes transactions. Otherwise a part of it may be written.
+    /// Writes a batch in its order. If it is rejected, a first part of it may be written.
     pub async fn write(&self, item: &Item, to: &DataCollection, batch: &Batch) -> Result<Verdict, FollowError> {
-        let commands = batch.commands(to, is_clustered(item))?;
-        if takes_transactions(item) && !commands.is_empty() {
-            return self.fence.transact(&commands).await;
+        if takes_transactions(item) {
+            return self.fence.write(to, is_clustered(item), batch).await;
         }
 
         let concern = definitions::encode(&majority()).map_err(FollowError::unreadable)?;
-        for mut command in commands {
+        for mut command in batch.commands(to, is_clustered(item))? {
             command.body.append(cstr!("writeConcern"), concern.clone());
             let failure = match self.guarded.run_raw(&command.db, &command.body).await {
                 // A resent write may collide with its own first attempt. That must not count as a rejection, which costs a
                 // reload.
-                Ok((_, was_resent)) if was_resent => Some(
+                Ok((reply, true)) if Failure::of_reply(&reply, &command).is_some() => Some(
                     FollowError::Interrupted(format!("the connection was lost during a write to {}", to.name)).into(),
                 ),
                 Ok((reply, _)) => Failure::of_reply(&reply, &command),
@@ -310,6 +364,9 @@ impl Claimed {
         let command = doc! { "createIndexes": &of.coll, "indexes": [index], "writeConcern": majority() };
         match self.guarded.try_run(&of.db, &command).await {
             Ok(_) => Ok(Verdict::Accepted),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Assertion => {
+                Ok(Verdict::Rejected(self.guarded.message(&error)))
+            }
             Err(error) => Failure::of_error(&self.guarded, &format!("createIndexes of {of}"), &error).verdict(),
         }
     }
@@ -322,7 +379,7 @@ impl Claimed {
         // Nobody else would lift a block that stops the follower too, or that has arrived after a promotion.
         let probe = self.fence.probe().await;
         let is_harmful = match &probe {
-            Err(FollowError::Rejected(_)) => true,
+            Err(FollowError::Rejected(_) | FollowError::Failing(_)) => true,
             Err(FollowError::Fenced) => self.standby.mark().await?.is_none(),
             _ => false,
         };

@@ -1,5 +1,7 @@
 //! The write commands of a follower. Pure.
 
+use std::ops::Range;
+
 use bson::raw::cstr;
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
 use bytes::Bytes;
@@ -42,6 +44,7 @@ pub(crate) struct Batch {
 }
 
 /// A write command without a write concern.
+#[derive(Clone)]
 pub(super) struct Command {
     pub db: String,
     pub body: RawDocumentBuf,
@@ -123,7 +126,7 @@ impl Update {
 
         let mut commands = Vec::new();
         for (verb, statements) in [(Verb::Delete, deletions), (Verb::Update, upserts)] {
-            for chunk in statements.chunks(limits::WRITE_BATCH_DOCUMENTS) {
+            for chunk in statements.chunks(limits::steps::BATCH_DOCUMENTS) {
                 commands.push(Command::on_marks(marks, verb, chunk)?);
             }
         }
@@ -153,6 +156,19 @@ fn query(document: &[u8]) -> Result<RawDocumentBuf, FollowError> {
 impl Batch {
     pub fn documents(&self) -> usize {
         self.deleted.len() + self.replaced.len() + self.inserted.len()
+    }
+
+    /// The writes at these places in its order.
+    pub(super) fn part(&self, places: Range<usize>) -> Batch {
+        fn within<T: Clone>(all: &[T], first_place: usize, places: &Range<usize>) -> Vec<T> {
+            let index = |place: usize| place.saturating_sub(first_place).min(all.len());
+            all[index(places.start)..index(places.end)].to_vec()
+        }
+        Batch {
+            deleted: within(&self.deleted, 0, &places),
+            replaced: within(&self.replaced, self.deleted.len(), &places),
+            inserted: within(&self.inserted, self.deleted.len() + self.replaced.len(), &places),
+        }
     }
 
     /// A server scans a clustered collection for a list of `_id`s, so there each document gets its own statement.

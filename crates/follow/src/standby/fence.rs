@@ -11,38 +11,32 @@
 //! Commands that cannot run in a transaction, such as a drop, are preceded by an empty one: see [`Fence::confirm`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bson::raw::cstr;
 use bson::spec::BinarySubtype;
-use bson::{Bson, Document, RawBinaryRef, RawDocumentBuf, doc};
+use bson::{Document, RawBinaryRef, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::future::select_all;
 use headwater_model::Namespace;
 use headwater_model::limits::steps::{CHECK_ATTEMPTS, CHECK_FRESH_MS, WRITERS};
+use headwater_model::limits::transactions::AT_A_STANDBY;
 use headwater_model::owner::Role;
 use headwater_oplog::raw;
 use headwater_restore::load::batch::Verb;
 use headwater_restore::load::data_collection::DataCollection;
-use headwater_restore::load::target::{code, error_code, is_unreadable};
-use headwater_restore::load::{Guard, LoadError, Target};
-use mongodb::error::{Error, ErrorKind};
+use headwater_restore::load::transaction_writer::{Abort, Attempt, Size, TransactionWriter, Work, obstacle};
+use headwater_restore::load::{ErrorClass, Guard, LoadError, Target};
 use tokio::time::Instant;
 
 use super::commands::{Batch, Command, MARK, stored_mark, upsert};
+use super::failure::{Failure, Verdict, error_of};
 use crate::error::FollowError;
 use crate::mark::Mark;
 
-/// The server has aborted a transaction that may succeed at once: `LockTimeout`, `WriteConflict`, `SnapshotUnavailable`,
-/// `NoSuchTransaction`, `TemporarilyUnavailable`.
-const CONTENDED: [i32; 5] = [24, 112, 246, 251, 365];
-/// Errors after which the target is claimed again: `CursorNotFound`, `QueryPlanKilled`, `LinearizableReadConcernError`,
-/// `CursorKilled`, `TransactionExceededLifetimeLimitSeconds`, `CollectionUUIDMismatch`, `Interrupted`.
-const INTERRUPTED: [i32; 7] = [43, 175, 187, 237, 290, 361, 11601];
-/// Errors that the content of documents can cause: an operation that their collection does not allow, a changed `_id`, a
-/// validator, parallel arrays, a transaction that is too large, a mixed schema.
-const OF_DOCUMENTS: [i32; 7] = [code::ILLEGAL_OPERATION, 66, 121, 171, 257, 388, code::MIXED_SCHEMA];
 /// The commands that take `collectionUUID`.
 const COMMANDS_WITH_UUID: [&[u8]; 7] = [
     b"insert",
@@ -53,110 +47,6 @@ const COMMANDS_WITH_UUID: [&[u8]; 7] = [
     b"dropIndexes",
     b"collMod",
 ];
-/// The pauses before a contended transaction is tried again, in milliseconds.
-const PAUSES_MS: [u64; 6] = [5, 20, 100, 300, 1000, 3000];
-
-/// Whether a target has taken a write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use]
-pub(crate) enum Verdict {
-    Accepted,
-    /// The content does not fit, as with a duplicate key. The reason quotes no document.
-    Rejected(String),
-}
-
-/// Why a write has not succeeded.
-pub(super) enum Failure {
-    /// It has collided with another transaction, and may succeed if it is repeated.
-    Contended,
-    /// A command has matched too few documents.
-    Unmatched,
-    /// The target does not take these documents or this definition.
-    Content(String),
-    Other(FollowError),
-}
-
-impl From<FollowError> for Failure {
-    fn from(error: FollowError) -> Failure {
-        Failure::Other(error)
-    }
-}
-
-fn is_transient(code: i32) -> bool {
-    code::TRANSIENT.contains(&code) || CONTENDED.contains(&code) || INTERRUPTED.contains(&code)
-}
-
-/// The error of a command, for users.
-pub(super) fn error_of(target: &Target, what: &str, error: &Error) -> FollowError {
-    let explained = target.error(what, error);
-    if error_code(error).is_some_and(is_transient) {
-        FollowError::Interrupted(explained.to_string())
-    } else {
-        explained.into()
-    }
-}
-
-impl Failure {
-    /// Classifies a server's error code. An unknown one is not blamed on the content, since that costs a reload, which a
-    /// full disk or a quota would fail too.
-    fn of_code(code: i32) -> Option<Failure> {
-        if CONTENDED.contains(&code) {
-            return Some(Failure::Contended);
-        }
-        let is_assertion =
-            code >= code::ASSERTIONS_FROM && !code::OF_SERVER_STATE.contains(&code) && !is_transient(code);
-        let is_of_content = is_assertion || OF_DOCUMENTS.contains(&code) || code::OF_DEFINITIONS.contains(&code);
-        is_of_content.then(|| Failure::Content(format!("error {code}")))
-    }
-
-    pub fn of_error(target: &Target, what: &str, error: &Error) -> Failure {
-        // The server quotes a duplicate key in its message, and may cut that within a character. The reply is then unreadable.
-        if is_unreadable(error) || matches!(*error.kind, ErrorKind::InvalidArgument { .. }) {
-            return Failure::Content("a duplicate key, or a command that is too large".to_owned());
-        }
-        let known = error_code(error).and_then(Failure::of_code);
-        known.unwrap_or_else(|| error_of(target, what, error).into())
-    }
-
-    /// The failure that the reply to a write reports; `None` if the write has succeeded.
-    pub fn of_reply(reply: &Document, command: &Command) -> Option<Failure> {
-        let mut errors = reply.get_array("writeErrors").into_iter().flatten();
-        let Some(error) = errors.find_map(Bson::as_document) else {
-            return (count_in(reply) < command.documents as u64).then_some(Failure::Unmatched);
-        };
-
-        let code = error.get_i32("code").unwrap_or_default();
-        let message = format!(
-            "the target rejected a write to {}: {}",
-            command.db,
-            error.get_str("errmsg").unwrap_or_default()
-        );
-        let error = if is_transient(code) {
-            FollowError::Interrupted(message)
-        } else {
-            FollowError::Rejected(message)
-        };
-        Some(Failure::of_code(code).unwrap_or(Failure::Other(error)))
-    }
-
-    pub fn verdict(self) -> Result<Verdict, FollowError> {
-        match self {
-            Failure::Contended => Err(FollowError::Interrupted(
-                "the target keeps aborting the follower's writes; it is overloaded, or another client writes to it"
-                    .to_owned(),
-            )),
-            Failure::Unmatched => Ok(Verdict::Rejected("a document is missing".to_owned())),
-            Failure::Content(reason) => Ok(Verdict::Rejected(reason)),
-            Failure::Other(error) => Err(error),
-        }
-    }
-}
-
-/// The field `n` of a reply.
-pub(super) fn count_in(reply: &Document) -> u64 {
-    let count = reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n"));
-    count.unwrap_or_default().unsigned_abs()
-}
 
 /// The claim of this process.
 #[derive(Debug)]
@@ -166,6 +56,8 @@ pub(super) struct Fence {
     claim: String,
     /// How many transactions each writer has committed.
     writers: [tokio::sync::Mutex<i64>; WRITERS],
+    /// The size that the transactions of each collection have reached.
+    sized: parking_lot::Mutex<BTreeMap<Namespace, Arc<TransactionWriter>>>,
     /// The collections whose UUID every command names.
     pub uuids: parking_lot::Mutex<BTreeMap<Namespace, Vec<u8>>>,
 }
@@ -179,6 +71,7 @@ impl Fence {
             marks,
             claim,
             writers: Default::default(),
+            sized: Default::default(),
             uuids: Default::default(),
         }
     }
@@ -200,18 +93,43 @@ impl Fence {
         let fences = Vec::from_iter((0..WRITERS).map(|writer| upsert(self.document(writer, 0))));
         let of_fences = Command::on_marks(&self.marks, Verb::Update, &fences)?;
 
-        match self.attempt(&of_mark, &[of_fences]).await {
-            // The mark has changed since it was read, so the caller reads it again.
-            Err(Failure::Other(FollowError::Fenced)) => Err(Failure::Contended),
-            outcome => outcome,
-        }
+        self.attempt(&of_mark, &[of_fences]).await
     }
 
-    /// Runs commands in one transaction.
-    pub async fn transact(&self, commands: &[Command]) -> Result<Verdict, FollowError> {
-        // The first writer that is free runs the transaction.
+    /// Writes a batch in its order, in as many transactions as the target needs. After a rejection, those before it stay.
+    pub async fn write(&self, to: &DataCollection, is_clustered: bool, batch: &Batch) -> Result<Verdict, FollowError> {
+        let new = || Arc::new(TransactionWriter::new(AT_A_STANDBY));
+        let writer = self.sized.lock().entry(to.name.clone()).or_insert_with(new).clone();
+        let commands = |places| batch.part(places).commands(to, is_clustered);
+        self.write_parts(&writer, batch.documents(), commands).await
+    }
+
+    async fn write_parts(
+        &self,
+        writer: &TransactionWriter,
+        writes: usize,
+        commands: impl Fn(Range<usize>) -> Result<Vec<Command>, FollowError> + Send,
+    ) -> Result<Verdict, FollowError> {
+        let mut parts = Parts {
+            fence: self,
+            commands,
+            waiting: 0..writes,
+            verdict: Verdict::Accepted,
+        };
+        writer.write(&self.target, &mut parts).await?;
+        Ok(parts.verdict)
+    }
+
+    /// Forgets a name that no collection of the follower has any more.
+    pub fn forget(&self, name: &Namespace) {
+        self.uuids.lock().remove(name);
+        self.sized.lock().remove(name);
+    }
+
+    /// Runs commands in one transaction, by the first of so many writers that is free. Returns how long that took.
+    async fn transact(&self, commands: &[Command], writers: usize) -> Result<Duration, Failure> {
         let mut locks = Vec::new();
-        for writer in &self.writers {
+        for writer in &self.writers[..writers] {
             locks.push(Box::pin(writer.lock()));
         }
         let (mut count, writer, others) = select_all(locks).await;
@@ -220,17 +138,10 @@ impl Fence {
         let statement = doc! { "q": self.document(writer, *count), "u": self.document(writer, *count + 1) };
         let condition = Command::on_marks(&self.marks, Verb::Update, &[statement])?;
 
-        let mut pauses = PAUSES_MS.into_iter();
-        while let Err(failure) = self.attempt(&condition, commands).await {
-            match pauses.next() {
-                Some(ms) if matches!(failure, Failure::Contended) => {
-                    tokio::time::sleep(Duration::from_millis(ms)).await
-                }
-                _ => return failure.verdict(),
-            }
-        }
+        let began = Instant::now();
+        self.attempt(&condition, commands).await?;
         *count += 1;
-        Ok(Verdict::Accepted)
+        Ok(began.elapsed())
     }
 
     /// Checks that this process still has the claim and can write, by a transaction that only counts up a fence.
@@ -238,9 +149,10 @@ impl Fence {
         self.require(&[]).await
     }
 
-    /// Like [`Fence::transact`], for commands that the target has no reason to reject: a rejection is an error.
+    /// Runs commands in one transaction. The target has no reason to reject them, so a rejection is an error.
     pub async fn require(&self, commands: &[Command]) -> Result<(), FollowError> {
-        match self.transact(commands).await? {
+        let writer = TransactionWriter::new(AT_A_STANDBY);
+        match self.write_parts(&writer, 1, |_| Ok(commands.to_vec())).await? {
             Verdict::Accepted => Ok(()),
             Verdict::Rejected(why) => Err(FollowError::Rejected(format!(
                 "the target rejected a write to {} ({why}); its log has the cause",
@@ -287,9 +199,12 @@ impl Fence {
             }
         }
 
-        // It may have committed despite an error, so only a new claim can go on.
         let committed = transaction.commit().await;
-        committed.map_err(|error| FollowError::Interrupted(self.target.error("a commit", &error).to_string()).into())
+        committed.map_err(|error| match Failure::of_error(&self.target, "a commit", &error) {
+            // If it has committed all the same, its repetition fails at the fence.
+            aborted @ Failure::Answer(ErrorClass::Conflict | ErrorClass::Aborted | ErrorClass::TooLarge, _) => aborted,
+            _ => FollowError::Interrupted(self.target.error("a commit", &error).to_string()).into(),
+        })
     }
 
     /// Makes a command fail if another collection has taken the name.
@@ -329,48 +244,84 @@ impl Fence {
             inserted: documents.to_vec(),
             ..Batch::default()
         };
-        let verdict = self.transact(&batch.commands(to, false)?).await?;
+        let verdict = self.write(to, false, &batch).await?;
         if verdict == Verdict::Accepted || !may_exist {
             return Ok(verdict);
         }
 
         batch.deleted = documents.to_vec();
-        self.transact(&batch.commands(to, false)?).await
+        self.write(to, false, &batch).await
+    }
+}
+
+/// Writes whose transactions are not all committed.
+struct Parts<'a, F> {
+    fence: &'a Fence,
+    /// Gives the commands for the writes at some places.
+    commands: F,
+    waiting: Range<usize>,
+    verdict: Verdict,
+}
+
+impl<F: Fn(Range<usize>) -> Result<Vec<Command>, FollowError> + Send> Work for Parts<'_, F> {
+    type Error = FollowError;
+
+    async fn attempt(&mut self, size: Size) -> Result<Attempt, FollowError> {
+        if self.waiting.is_empty() || self.verdict != Verdict::Accepted {
+            return Ok(Attempt::NothingLeft);
+        }
+        let documents = size.documents.min(self.waiting.len());
+        let commands = (self.commands)(self.waiting.start..self.waiting.start + documents)?;
+
+        Ok(match self.fence.transact(&commands, size.writers).await {
+            Ok(took) => {
+                self.waiting.start += documents;
+                Attempt::Committed { documents, took }
+            }
+            Err(Failure::Answer(class, message)) => Attempt::Aborted(Abort {
+                documents,
+                is_divisible: documents > 1,
+                class,
+                message,
+            }),
+            Err(failure) => {
+                self.verdict = failure.verdict()?;
+                Attempt::NothingLeft
+            }
+        })
+    }
+
+    async fn give_up(&mut self, abort: Abort) -> Result<(), FollowError> {
+        if abort.class != ErrorClass::TooLarge || abort.is_divisible {
+            return Err(FollowError::of_class(abort.class, obstacle(&abort)));
+        }
+        // A load writes that document before it builds the indexes, whose keys are the cost.
+        self.verdict = Verdict::Rejected("one write is too large for a transaction".to_owned());
+        Ok(())
+    }
+}
+
+fn as_load_error(error: FollowError) -> LoadError {
+    LoadError::Guard {
+        is_transient: !matches!(error, FollowError::Failing(_)),
+        reason: error.to_string(),
     }
 }
 
 #[async_trait]
 impl Guard for Fence {
-    async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), String> {
+    async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), LoadError> {
         self.append_uuid(db, command);
-        self.confirm().await.map_err(|error| error.to_string())
+        self.confirm().await.map_err(as_load_error)
     }
 
     async fn insert(&self, to: &DataCollection, documents: &[Bytes], may_exist: bool) -> Result<(), LoadError> {
         match self.insert_or_replace(to, documents, may_exist).await {
             Ok(Verdict::Accepted) => Ok(()),
-            Ok(Verdict::Rejected(detail)) | Err(FollowError::Rejected(detail)) => Err(LoadError::Refused {
-                what: format!("documents of {}", to.name),
-                detail,
-            }),
-            Err(other) => Err(LoadError::ProgressNotSaved(other.to_string())),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_trouble_of_the_server_counts_as_a_rejection_of_documents() {
-        let is_rejection = |code| matches!(Failure::of_code(code), Some(Failure::Content(_)));
-        assert!(is_rejection(code::DUPLICATE_KEY));
-
-        let quota_of_atlas = 8000;
-        let others = [code::UNAUTHORIZED, code::WRITES_BLOCKED, quota_of_atlas];
-        for code in [&code::TRANSIENT[..], &code::OF_SERVER_STATE, &INTERRUPTED, &others].concat() {
-            assert!(!is_rejection(code), "{code}");
+            Ok(Verdict::Rejected(detail)) | Err(FollowError::Rejected(detail)) => {
+                Err(LoadError::of_content(format!("documents of {}", to.name), detail))
+            }
+            Err(other) => Err(as_load_error(other)),
         }
     }
 }

@@ -42,12 +42,14 @@ impl UncertainDocuments {
         }
 
         let document = (uuid, key.clone());
-        if at <= *self.fetched_until.get(&document).unwrap_or(&scanned_until) {
-            if self.found.len() < limits::DOUBTFUL_DOCUMENTS_MAX {
-                self.found.insert(document);
-            } else {
-                self.has_overflowed |= !self.found.contains(&document);
-            }
+        let may_contain_it = at <= *self.fetched_until.get(&document).unwrap_or(&scanned_until);
+        if !may_contain_it || self.found.contains(&document) {
+            return;
+        }
+        if limits::DOUBTFUL_DOCUMENTS_MAX.is_reached_by(self.found.len()) {
+            self.has_overflowed = true;
+        } else {
+            self.found.insert(document);
         }
     }
 

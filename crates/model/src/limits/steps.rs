@@ -10,6 +10,8 @@ pub const SHARES_MAX: usize = 8;
 pub const STEPS_IN_MEMORY: u32 = 64;
 /// A step compares its end with those of this many unfinished ones, which are all open meanwhile. After more, it compares digests.
 pub const ABANDONED_MAX: usize = 4;
+/// The documents that a step reads from its target with one command, and then writes. The round trip no longer matters then.
+pub const BATCH_DOCUMENTS: usize = 1000;
 /// The documents of a clustered collection that a writer requests at once. Each may have 16 MiB.
 pub const SINGLE_READS: usize = 8;
 /// The transactions that run at once, as many as the writers of a restore.

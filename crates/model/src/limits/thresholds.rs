@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 /// The thresholds that each process may have a value of its own for.
-pub const OF_PROCESSES: [Threshold; 21] = [
+pub const OF_PROCESSES: [Threshold; 23] = [
     super::ACCOUNTS_PER_COMMAND,
     super::BUSY_DOCUMENT_BYTES,
     super::CAPPED_SORT_BYTES,
@@ -16,8 +16,10 @@ pub const OF_PROCESSES: [Threshold; 21] = [
     super::COUNT_CHANGES_MAX,
     super::CURSOR_IN_STATE_BYTES,
     super::DBPATH_BATCH_DOCUMENTS,
+    super::DBPATH_BATCH_KEYS_BYTES,
     super::DBPATH_MERGED_RUNS_MAX,
     super::DBPATH_SORT_BYTES,
+    super::DOUBTFUL_DOCUMENTS_MAX,
     super::MERGE_FAN_IN,
     super::OVERLAPPING_RUNS_MAX,
     super::PAST_INSTANT_MAX_BYTES,

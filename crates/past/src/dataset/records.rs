@@ -18,14 +18,15 @@ pub struct NewRecords<'a>(Vec<(&'a Part, &'a [Arc<Table>])>);
 pub struct PartRecords(Vec<(usize, Record)>);
 
 impl Dataset {
-    /// `None` unless this instant was derived from `older`, and the collection has kept its UUID and its chunks.
-    pub fn records_since(&self, older: &Dataset, name: &Namespace) -> Option<NewRecords<'_>> {
-        if self.chunks(name) != older.chunks(name) || self.parts(name).len() != older.parts(name).len() {
+    /// `None` unless this instant was derived from `older`, and the collection has kept its UUID and its chunks. It had the name
+    /// `former` then.
+    pub fn records_since(&self, older: &Dataset, former: &Namespace, name: &Namespace) -> Option<NewRecords<'_>> {
+        if self.chunks(name) != older.chunks(former) || self.parts(name).len() != older.parts(former).len() {
             return None;
         }
 
         let mut parts = Vec::new();
-        for (new, old) in self.parts(name).iter().zip(older.parts(name)) {
+        for (new, old) in self.parts(name).iter().zip(older.parts(former)) {
             if new.shard != old.shard || new.uuid != old.uuid {
                 return None;
             }

@@ -17,6 +17,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_point::definitions;
 use headwater_point::source::PointInTimeView;
+use headwater_point::spool::{Sorted, Spool};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
@@ -30,7 +31,6 @@ use super::{Survey, holds_views};
 use crate::dataset::{ByKey, Dataset};
 use crate::journal::{Histories, Reader};
 use crate::runs::{Footprint, RunId};
-use crate::spool::{Sorted, Spool};
 use crate::writer::Writes;
 use crate::writer::graph::Graph;
 use crate::writer::plan::{Destination, Planner, Write};
@@ -186,7 +186,7 @@ impl Draft<'_> {
         start: &Dataset,
         name: Option<&Namespace>,
         end: &Dataset,
-        reader: &mut Reader<'_>,
+        reader: &mut Reader,
     ) -> Result<(), RequestError> {
         let destination =
             self.planner
@@ -332,9 +332,8 @@ impl Draft<'_> {
             wanted: course.wanted,
         };
         if is_tied {
-            self.transaction_writes
-                .push(vec![course.is_merged.into()], write.encode())
-                .await
+            let key = vec![course.is_merged.into()];
+            Ok(self.transaction_writes.push(key, write.encode()).await?)
         } else {
             self.add_write(&write, course.is_merged).await
         }
@@ -355,7 +354,7 @@ impl Draft<'_> {
 
     async fn add_conflict(&mut self, conflict: UndoConflict) -> Result<(), RequestError> {
         let row = serde_json::to_vec(&conflict).map_err(RequestError::internal)?;
-        self.conflicts.push(Vec::new(), row).await
+        Ok(self.conflicts.push(Vec::new(), row).await?)
     }
 
     /// A document of `system.views` is not written: a missing view is created, and one that differs is a conflict.
@@ -486,7 +485,7 @@ impl Draft<'_> {
 /// Takes a document through its changes, and through the drops between them. `replacements` has the document after each drop.
 pub(super) async fn follow(
     course: &mut Course<'_>,
-    mut reader: Option<&mut Reader<'_>>,
+    mut reader: Option<&mut Reader>,
     drops: &[Dropped],
     replacements: &[Option<Bytes>],
 ) -> Result<(), RequestError> {

@@ -25,7 +25,7 @@ impl UndoPlan {
         out: &Lines,
     ) -> Result<UndoPlan, RequestError> {
         let mut intent = intent.clone();
-        intent.selector.find_transactions(backup, out).await?;
+        intent.selector.prepare(backup, out).await?;
 
         let everything = Interest::everything();
         let mut present = backup.deployment_at(end, &Namespaces::Nothing).await?;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{Namespace, limits};
 use headwater_point::routing::Table;
+use headwater_point::spool::{Rows, Sorted, Spool, put_part, take_part};
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::batch::{Verb, has_empty_timestamp};
 use headwater_store::blocks::Blocks;
@@ -20,7 +21,6 @@ use headwater_store::blocks::Blocks;
 use super::graph::Graph;
 use super::unique::UniqueIndex;
 use crate::dataset::Dataset;
-use crate::spool::{Rows, Sorted, Spool, put_part, take_part};
 
 /// The hash of a value in a unique index.
 type UniqueValue = u64;
@@ -196,7 +196,8 @@ impl Planner {
             let gives = write.unique_changes(&self.destinations).gives;
             self.givers.extend(gives.into_iter().map(|value| (value, write.number)));
         }
-        self.writes.push(write.key(0, &self.destinations), write.encode()).await
+        let key = write.key(0, &self.destinations);
+        Ok(self.writes.push(key, write.encode()).await?)
     }
 
     /// Orders the writes. `needs` ties those that belong into one transaction.
@@ -326,7 +327,7 @@ impl Unit {
     }
 
     /// The next unit, or as much of it as fits into a transaction.
-    pub async fn read(rows: &mut Rows<'_>) -> Result<Option<Unit>, RequestError> {
+    pub async fn read(rows: &mut Rows) -> Result<Option<Unit>, RequestError> {
         let Some(key) = rows.peek().await?.cloned() else {
             return Ok(None);
         };

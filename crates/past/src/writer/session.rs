@@ -15,7 +15,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::{code, error_code, is_unreadable};
-use headwater_restore::load::{batch, start_transaction};
+use headwater_restore::load::{ErrorClass, batch, start_transaction};
 use mongodb::ClientSession;
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
 
@@ -24,23 +24,18 @@ use super::plan::{Destination, Write};
 use crate::live::LiveDatabase;
 use crate::runs::RunId;
 
-const WRITE_CONFLICT: i32 = 112;
 const FAILED_VALIDATION: i32 = 121;
-/// Errors of a whole command that its documents caused: a validator, a transaction too large, a duplicate key.
-const DOCUMENT_ERRORS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY];
 /// Errors for `bypassDocumentValidation`: the user lacks the right, or the validation level forbids it (`InvalidOptions`).
 const BYPASS_ERRORS: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
 
 /// Why a transaction has not committed.
 pub(super) enum TransactionError {
-    /// An application wrote one of its documents.
-    Contended,
     /// The server rejected one of its documents, for this reason. Most replies also show the number of its write.
     Rejected(String, Option<u64>),
     /// A validator rejected a document, or the server rejected bypassing it. The next attempt switches the bypass.
     BypassChanged,
-    /// Another attempt may succeed, as after an election.
-    Transient(RequestError),
+    /// Another attempt, or a smaller one, may succeed.
+    Aborted(ErrorClass, String),
     Fatal(RequestError),
 }
 
@@ -110,7 +105,7 @@ impl<'a> Session<'a> {
         // Any error that no document has caused makes the whole result unknown.
         let indexes = errors.map(|error| {
             let error = error.as_document()?;
-            if !DOCUMENT_ERRORS.contains(&error.get_i32("code").ok()?) {
+            if ErrorClass::of_write_error(&reply, error) != ErrorClass::Content {
                 return None;
             }
             Some(error.get_i32("index").ok()? as usize)
@@ -132,7 +127,13 @@ impl<'a> Session<'a> {
     /// The driver repeats a commit once. If its result is still unknown, the run stops, and the next one finds it in the oplog.
     pub(super) async fn commit(&mut self) -> Result<(), TransactionError> {
         let committed = self.driver.commit_transaction().await;
-        committed.map_err(|error| self.classify("a commit", &error))
+        committed.map_err(|error| {
+            if error.contains_label(TRANSIENT_TRANSACTION_ERROR) || ErrorClass::of(&error) == ErrorClass::TooLarge {
+                self.classify("a commit", &error)
+            } else {
+                TransactionError::Fatal(self.live.error("a commit", &error))
+            }
+        })
     }
 
     pub(super) async fn abort(&mut self) {
@@ -228,14 +229,10 @@ impl<'a> Session<'a> {
     }
 
     fn classify(&self, what: &str, error: &Error) -> TransactionError {
-        match error_code(error) {
-            Some(WRITE_CONFLICT) => TransactionError::Contended,
-            Some(code) if DOCUMENT_ERRORS.contains(&code) => {
-                TransactionError::Rejected(message::plain(&error.to_string()), None)
-            }
-            _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
-                TransactionError::Transient(self.live.error(what, error))
-            }
+        let message = message::plain(&error.to_string());
+        match ErrorClass::of(error) {
+            ErrorClass::Content => TransactionError::Rejected(message, None),
+            class if class.is_transient() || class == ErrorClass::TooLarge => TransactionError::Aborted(class, message),
             _ => TransactionError::Fatal(self.live.error(what, error)),
         }
     }
@@ -260,12 +257,14 @@ fn written_count(reply: &Document) -> Option<usize> {
 fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
     if let Some(error) = first_error(reply) {
         let reason = error.get_str("errmsg").unwrap_or_default().to_owned();
-        return Err(match error.get_i32("code").unwrap_or_default() {
-            WRITE_CONFLICT => TransactionError::Contended,
-            code::WRITES_BLOCKED => TransactionError::Fatal(RequestError::new(RequestErrorKind::Conflict, reason)),
-            code if code::TRANSIENT.contains(&code) || code::OF_SERVER_STATE.contains(&code) => {
-                TransactionError::Transient(RequestError::new(RequestErrorKind::Unavailable, reason))
+        return Err(match ErrorClass::of_write_error(reply, error) {
+            _ if error.get_i32("code").ok() == Some(code::WRITES_BLOCKED) => {
+                TransactionError::Fatal(RequestError::new(RequestErrorKind::Conflict, reason))
             }
+            class if class.is_transient() || matches!(class, ErrorClass::TooLarge | ErrorClass::OfServer) => {
+                TransactionError::Aborted(class, reason)
+            }
+            // The document stays as it is, and is listed. The next round tries it again.
             _ => {
                 let index = error.get_i32("index").ok();
                 let number = index.and_then(|index| *command.numbers.get(index as usize)?);

@@ -239,6 +239,10 @@ impl Backup for Product {
         false
     }
 
+    fn source_version(&self) -> String {
+        String::new()
+    }
+
     fn scratch(&self) -> &Arc<dyn Blocks> {
         &self.scratch
     }

@@ -56,6 +56,7 @@ impl PointInTimeData {
             undecided,
             spawn: self.spawn.clone(),
             stand_in: None,
+            sorts_in_scratch: self.sorts_in_scratch,
         })
     }
 }

@@ -124,5 +124,6 @@ fn copy_with_blocks(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<P
         undecided: data.undecided,
         spawn: None,
         stand_in: None,
+        sorts_in_scratch: false,
     })
 }

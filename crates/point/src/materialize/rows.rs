@@ -13,6 +13,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_store::objects::StoreError;
 
 use crate::source::{Row, Rows, SourceError};
+use crate::spool::{self, Spool};
 
 pub(super) fn source_error(error: HeadError) -> SourceError {
     match error {
@@ -153,30 +154,35 @@ impl Rows for KeyedRows<'_> {
 /// A document's number in the order of insertion, and its key.
 type InsertionKey = (u64, Bytes);
 
-/// Reads documents in the order of insertion, while the head stores them by key. Each scan of the collection picks the next
-/// documents that fit into the budget, so a collection that is N times as large as the budget takes about N scans.
+/// Reads documents in the order of insertion, while the head stores them by key. One scan keeps the oldest documents in memory, as
+/// many as fit into the budget, and sorts the others in scratch storage. Where that is full or not wanted, further scans find them.
 pub(super) struct CappedRows<'a> {
     head: &'a Head,
     uuid: CollectionUuid,
     last_returned: Option<InsertionKey>,
     /// The documents that the last scan has picked, and that were not returned yet.
     waiting: BTreeMap<InsertionKey, Bytes>,
+    /// The newer documents, if the scan could keep them.
+    spilled: Option<spool::Rows>,
+    may_spill: bool,
     /// The lost ranges that the last scan has met, and that were not reported yet.
     lost: VecDeque<SourceError>,
-    /// Whether no further scan is needed once `waiting` is empty.
+    /// Whether no further scan is needed once `waiting` and `spilled` are empty.
     is_last_scan: bool,
     budget: usize,
 }
 
 impl<'a> CappedRows<'a> {
     /// Documents after the one with the row key `after`, or all.
-    pub fn new(head: &'a Head, uuid: CollectionUuid, after: Option<Bytes>) -> Self {
+    pub fn new(head: &'a Head, uuid: CollectionUuid, after: Option<Bytes>, may_spill: bool) -> Self {
         let last_returned = after.as_deref().and_then(insertion_key);
         CappedRows {
             head,
             uuid,
             last_returned,
             waiting: BTreeMap::new(),
+            spilled: None,
+            may_spill,
             lost: VecDeque::new(),
             is_last_scan: false,
             budget: limits::CAPPED_SORT_BYTES.get(),
@@ -194,8 +200,7 @@ impl<'a> CappedRows<'a> {
         let mut bytes = 0;
         // Nothing newer than this document may be kept, even if it fits: the next scan begins after the newest one that was kept.
         let mut oldest_deferred: Option<InsertionKey> = None;
-        // This is the last scan, unless it defers a document below.
-        self.is_last_scan = true;
+        let mut deferred = self.may_spill.then(|| Spool::new(&self.head.blocks()));
 
         loop {
             let batch = match read_scan(&mut scan).await {
@@ -203,58 +208,88 @@ impl<'a> CappedRows<'a> {
                     self.lost.push_back(lost);
                     continue;
                 }
-                batch => batch?,
+                batch => batch.inspect_err(|_| self.waiting.clear())?,
             };
             if batch.is_empty() {
-                return Ok(());
+                break;
             }
 
             for (key, doc, sequence) in batch {
                 let at = (sequence, key.0);
-                let was_returned = self
-                    .last_returned
-                    .as_ref()
-                    .is_some_and(|last_returned| at <= *last_returned);
-                let is_deferred = oldest_deferred.as_ref().is_some_and(|deferred| at > *deferred);
-                if was_returned || is_deferred {
+                if self.last_returned.as_ref().is_some_and(|last| at <= *last) {
+                    continue;
+                }
+                if oldest_deferred.as_ref().is_some_and(|oldest| at > *oldest) {
+                    spill(&mut deferred, &at, &doc).await;
                     continue;
                 }
 
                 bytes += doc.len();
                 self.waiting.insert(at, doc);
-                while bytes > self.budget && self.waiting.len() > 1 {
-                    if let Some((newest_key, newest)) = self.waiting.pop_last() {
-                        bytes -= newest.len();
-                        oldest_deferred = Some(newest_key);
-                    }
-                    self.is_last_scan = false;
+                while bytes > self.budget
+                    && self.waiting.len() > 1
+                    && let Some((newest_key, newest)) = self.waiting.pop_last()
+                {
                     limits::CAPPED_SORT_BYTES.note_crossing();
+                    bytes -= newest.len();
+                    spill(&mut deferred, &newest_key, &newest).await;
+                    oldest_deferred = Some(newest_key);
                 }
             }
         }
+
+        self.may_spill = deferred.is_some();
+        self.is_last_scan = self.may_spill || oldest_deferred.is_none();
+        self.spilled = deferred.map(|spool| spool.finish().read());
+        Ok(())
+    }
+
+    /// The next document that the last scan has kept.
+    async fn next_kept(&mut self) -> Option<(InsertionKey, Bytes)> {
+        if let Some(oldest) = self.waiting.pop_first() {
+            return Some(oldest);
+        }
+        let Ok(row) = self.spilled.as_mut()?.next().await else {
+            // The backup still has what scratch storage has lost.
+            (self.spilled, self.may_spill, self.is_last_scan) = (None, false, false);
+            return None;
+        };
+        let (key, doc) = row?;
+        Some((insertion_key(&key)?, doc))
+    }
+}
+
+/// Adds a document to a spool, or gives the spool up.
+async fn spill(spool: &mut Option<Spool>, at: &InsertionKey, doc: &[u8]) {
+    if let Some(open) = spool
+        && open.push(row_key(at).into(), doc.to_vec()).await.is_err()
+    {
+        *spool = None;
     }
 }
 
 #[async_trait]
 impl Rows for CappedRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        if self.waiting.is_empty() && !self.is_last_scan {
-            self.scan_once().await?;
-        }
-        if let Some(lost) = self.lost.pop_front() {
-            return Err(lost);
-        }
-
         let mut rows = Vec::new();
         let mut bytes = 0;
-        while bytes < limits::MIB
-            && let Some((at, doc)) = self.waiting.pop_first()
-        {
-            bytes += doc.len();
-            rows.push(Row { key: row_key(&at), doc });
-            self.last_returned = Some(at);
+        loop {
+            if let Some(lost) = self.lost.pop_front() {
+                return Err(lost);
+            }
+            while bytes < limits::MIB
+                && let Some((at, doc)) = self.next_kept().await
+            {
+                bytes += doc.len();
+                rows.push(Row { key: row_key(&at), doc });
+                self.last_returned = Some(at);
+            }
+
+            if !rows.is_empty() || self.is_last_scan {
+                return Ok(rows);
+            }
+            self.scan_once().await?;
         }
-        Ok(rows)
     }
 }
 

@@ -325,8 +325,8 @@ async fn a_capped_collection_comes_in_the_order_of_insertion_however_little_memo
         .unwrap();
     let expected: Vec<i64> = (2..=20).collect();
     assert_eq!(numbers(&source, None).await, expected);
-    for budget in [1, 100, 1000] {
-        let rows = CappedRows::new(&source.head, UUID, None).with_budget(budget);
+    for (budget, may_spill) in [(1, true), (1, false), (100, true), (1000, false)] {
+        let rows = CappedRows::new(&source.head, UUID, None, may_spill).with_budget(budget);
         assert_eq!(numbers_in(Box::new(rows)).await, expected, "budget {budget}");
     }
 }
@@ -344,14 +344,42 @@ async fn a_small_capped_document_does_not_overtake_a_large_one_that_waits_for_th
     append(&backup.oplog, &Vec::from_iter((21..=60).map(insert))).await;
     let source = backup.at(Ts::new(60, 1)).await.unwrap();
 
-    for budget in (100..3000).step_by(100) {
-        let rows = CappedRows::new(&source.head, UUID, None).with_budget(budget);
+    for (budget, may_spill) in (100..3000)
+        .step_by(100)
+        .flat_map(|budget| [(budget, true), (budget, false)])
+    {
+        let rows = CappedRows::new(&source.head, UUID, None, may_spill).with_budget(budget);
         assert_eq!(
             numbers_in(Box::new(rows)).await,
             Vec::from_iter(2..=60),
             "budget {budget}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_capped_collection_is_read_once_however_little_memory_there_is() {
+    let backup = backup(doc! { "capped": true, "size": 65536 }).await;
+    let scratch = Arc::new(MemoryBlocks::new());
+    let instant = PointInTime {
+        image: backup.image.clone(),
+        oplog: Some(&backup.oplog),
+        until: Ts::new(20, 1),
+        prepared: Prepared::AtEntry,
+        extent: Extent::Everything,
+    };
+    let source = materialize(backup.blocks.clone(), scratch.clone(), instant)
+        .await
+        .unwrap();
+
+    let mut reads = Vec::new();
+    for (budget, may_spill) in [(65536, true), (50, true), (50, false)] {
+        let before = scratch.traffic().reads;
+        let rows = CappedRows::new(&source.head, UUID, None, may_spill).with_budget(budget);
+        assert_eq!(numbers_in(Box::new(rows)).await, Vec::from_iter(2..=20));
+        reads.push(scratch.traffic().reads - before);
+    }
+    assert!(reads[0] == reads[1] && reads[1] < reads[2], "{reads:?}");
 }
 
 #[test]

@@ -99,6 +99,8 @@ pub struct RuleSet {
     pub is_strict: bool,
     /// The validators that documents may fail after their rule.
     pub validators: Vec<Validator>,
+    /// Why filters may match other documents than at the source. No user can settle that, so it is no doubt.
+    pub version_warning: Option<String>,
 }
 
 impl RuleSet {
@@ -115,6 +117,10 @@ impl RuleSet {
             require_matches(&patterns, all)?;
         }
 
+        let has_filter = rules
+            .rules
+            .iter()
+            .any(|rule| rule.filter.is_some() || rule.spare.is_some());
         let has_documents = |item: &&Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries);
         let items = Vec::from_iter(chosen.items.iter().filter(has_documents));
         let mut builder = Builder {
@@ -124,6 +130,9 @@ impl RuleSet {
             shared: BTreeMap::new(),
             set: RuleSet {
                 is_strict: rules.is_version_2(),
+                version_warning: has_filter
+                    .then(|| headwater_query::unknown_rules_warning(origin.version))
+                    .flatten(),
                 ..RuleSet::default()
             },
         };

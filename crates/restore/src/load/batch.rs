@@ -13,8 +13,8 @@ use crate::read_back::{Digest, has_late_id};
 /// A batch is sent once it has this many bytes: a server works on it for much longer than a round trip takes. Each writer
 /// holds several copies of it: the rows, the command and those of the driver.
 const TARGET_BYTES: usize = 2 * limits::MIB;
-/// The most documents that a server accepts in one insert command.
-const MAX_DOCUMENTS: usize = 100_000;
+/// A batch that is sent again gets an error of up to 1 KB for each document, and a reply has at most 16 MiB.
+const MAX_DOCUMENTS: usize = 10_000;
 /// The most fields in one `$set`. A server searches the document for each of them, so that a pipeline is cheaper for many.
 const ASSIGNED_FIELDS: usize = 8;
 

@@ -1,8 +1,13 @@
 //! Compares the definitions that a target lists with the stored ones, in both directions. Pure.
 
-use bson::{Bson, Document};
+use std::collections::BTreeSet;
 
-use super::create::number;
+use bson::{Bson, Document};
+use headwater_point::naming::{Item, Kind};
+use headwater_point::timeseries;
+
+use super::create::{number, portable_index, replace_nan_expiry};
+use super::features::Features;
 
 /// Fields that say nothing about the data: marks of one server, and options that servers have long ignored.
 const IGNORED: [&str; 12] = [
@@ -46,6 +51,39 @@ pub(super) struct Differences {
     pub changed: Vec<String>,
     /// The fields that only it has, and that mean something.
     pub added: Vec<String>,
+}
+
+/// The options that a target should list for an item, and those that it does list, without what users do not see.
+pub fn comparable_options(item: &Item, features: Features, listed: Document) -> [Document; 2] {
+    let stored = item
+        .data
+        .as_ref()
+        .map(|data| features.options(&data.options, &item.to).0);
+    [stored.unwrap_or_default(), listed].map(|options| match item.kind {
+        Kind::TimeSeries => {
+            let mut seen = timeseries::seen_options(&options);
+            // Servers keep the mark of a mixed schema there.
+            seen.remove("storageEngine");
+            seen
+        }
+        _ => options,
+    })
+}
+
+/// A stored index as a target should list it.
+pub fn comparable_index(stored: &Document, features: Features) -> Document {
+    let mut index = features.index(portable_index(stored));
+    replace_nan_expiry(&mut index);
+    index
+}
+
+/// The fields in which two definitions differ. Neither may have defaults that the other lacks.
+pub fn differing_fields(one: &Document, other: &Document) -> BTreeSet<String> {
+    let both = [differences(one, other), differences(other, one)];
+    both.into_iter()
+        .flat_map(|found| found.changed)
+        .filter(|name| !FILLED_IN.contains(&name.as_str()) || one.contains_key(name) && other.contains_key(name))
+        .collect()
 }
 
 /// Compares the options of a collection or view, or an index.

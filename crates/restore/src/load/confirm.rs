@@ -4,7 +4,7 @@
 //! `createIndexes` then creates an empty collection with the right name. So a load confirms each collection before it is done,
 //! and all of them once more at its end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use headwater_model::Namespace;
 use headwater_point::naming::Item;
@@ -13,9 +13,6 @@ use super::create::CreatePlan;
 use super::data_collection::DataCollection;
 use super::{Load, LoadError, Stage, Step, is_user_collection};
 use crate::read_back::{Caveat, other_count};
-
-/// How many names one `listCollections` asks for. Each has up to 255 bytes, so the command stays far below 16 MiB.
-const NAMES_AT_ONCE: usize = 1000;
 
 /// A collection as the load has left it.
 struct Expected {
@@ -108,22 +105,9 @@ impl Load<'_> {
     }
 
     async fn list(&self, collections: impl Iterator<Item = &Expected>) -> Result<Listing, LoadError> {
-        let mut by_database: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for Expected { name, stored_as, .. } in collections {
-            let names = by_database.entry(&name.db).or_default();
-            names.extend([name.coll.clone(), stored_as.coll.clone()]);
-        }
-
-        let mut listing = Listing::new();
-        for (db, names) in by_database {
-            let names = Vec::from_iter(names.iter().map(String::as_str));
-            for names in names.chunks(NAMES_AT_ONCE) {
-                for existing in self.target.existing_items(db, names).await? {
-                    listing.insert(Namespace::new(db, existing.name), existing.uuid);
-                }
-            }
-        }
-        Ok(listing)
+        let names = collections.flat_map(|collection| [collection.name.clone(), collection.stored_as.clone()]);
+        let existing = self.target.existing_among(names.collect()).await?;
+        Ok(existing.into_iter().map(|(name, found)| (name, found.uuid)).collect())
     }
 
     async fn confirm_one(

@@ -9,8 +9,10 @@
 use bson::{Document, doc};
 use headwater_model::Namespace;
 use headwater_point::naming::{BUCKETS, Item, Kind};
+use mongodb::error::Error;
 
 use super::create::{self, CreatePlan, without_collation_version};
+use super::error_class::ErrorClass;
 use super::schedule::temporary_name;
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadError, Stage, Target};
@@ -247,27 +249,32 @@ impl Load<'_> {
 
     /// Creates a collection. If the target rejects options that the documents do not need, creates it without them.
     async fn create_with_accepted_options(&self, name: &Namespace, command: &Document) -> Result<(), LoadError> {
-        let (what, detail) = match self.run_ignoring_collation(name, command, "create").await {
-            Err(LoadError::Definition { what, detail }) => (what, detail),
-            created => return created.map(drop),
+        let Err(error) = self.run_ignoring_collation(name, command).await else {
+            return Ok(());
+        };
+        let what = format!("create of {name}");
+        // Only a known error leaves out a collection, with all its documents.
+        let is_view = command.contains_key("viewOn");
+        let final_error = |error: &Error| match ErrorClass::of(error) {
+            ErrorClass::Assertion if !is_view => self.target.error(&what, error),
+            _ => self.definition_error(&what, error),
         };
 
-        let Some((bare, without)) = create::strip_optional(command) else {
-            return Err(LoadError::Definition { what, detail });
+        let rejection = self.definition_error(&what, &error);
+        let (LoadError::Definition { detail, .. }, Some((bare, without))) =
+            (rejection, create::strip_optional(command))
+        else {
+            return Err(final_error(&error));
         };
-        self.run_ignoring_collation(name, &bare, "create").await?;
+        let created = self.run_ignoring_collation(name, &bare).await;
+        created.map_err(|error| final_error(&error))?;
         self.progress
             .leave_out(format!("{} of {name}", without.join(", ")), detail);
         Ok(())
     }
 
     /// Runs a command with collations. If the target supports only other versions of them, runs it without the versions.
-    pub(super) async fn run_ignoring_collation(
-        &self,
-        name: &Namespace,
-        command: &Document,
-        what: &str,
-    ) -> Result<Document, LoadError> {
+    pub(super) async fn run_ignoring_collation(&self, name: &Namespace, command: &Document) -> Result<(), Error> {
         let mut result = self.target.try_run(&name.db, command).await;
         if let Err(error) = &result
             && error_code(error) == Some(code::COLLATION_VERSION)
@@ -277,8 +284,7 @@ impl Load<'_> {
                 .add_warning(format!("{name} gets the target's version of its collation: {error}"));
             result = self.target.try_run(&name.db, &command).await;
         }
-
-        result.map_err(|error| self.definition_error(&format!("{what} of {name}"), &error))
+        result.map(drop)
     }
 }
 

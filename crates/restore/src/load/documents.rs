@@ -21,8 +21,8 @@ use super::batch::{self, Batch, Batcher};
 use super::create::CreatePlan;
 use super::cursor::{Arrived, ReadBack, Watermark};
 use super::data_collection::DataCollection;
-use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
-use super::{Load, LoadError, Stage, advice, takes_transactions};
+use super::target::{code, first_batch, has_unusable_reply, majority, may_have_had_an_effect};
+use super::{ErrorClass, Load, LoadError, Stage, advice, takes_transactions};
 use crate::read_back::{self, Caveat, Digest, SentDocuments};
 
 impl Load<'_> {
@@ -269,6 +269,7 @@ impl Load<'_> {
             detail
         };
         LoadError::Refused {
+            class: class_of_rejection(reply),
             what: format!("documents of {name}"),
             detail,
         }
@@ -288,7 +289,8 @@ impl Load<'_> {
             let result = self.target.run_raw(&name.db, &command).await;
             let (reply, _) = result.map_err(|error| self.target.error(&what, &error))?;
             if let Some(detail) = first_write_error(&reply) {
-                return Err(LoadError::Refused { what, detail });
+                let class = class_of_rejection(&reply);
+                return Err(LoadError::Refused { class, what, detail });
             }
         }
         Ok(())
@@ -304,8 +306,9 @@ impl Load<'_> {
     ) -> Result<(Document, bool), LoadError> {
         match self.target.run_raw(&to.name.db, command).await {
             // The server truncates the key that it quotes, perhaps within a character, and the driver cannot read such a reply.
-            // An insert quotes only duplicate keys, so a count shows whether the batch is complete.
-            Err(error) if is_unreadable(&error) && (may_exist || may_have_had_an_effect(&error)) => {
+            // Long keys can also make the reply too large. An insert quotes only duplicate keys, so a count shows whether the
+            // batch is complete.
+            Err(error) if has_unusable_reply(&error) && (may_exist || may_have_had_an_effect(&error)) => {
                 Ok((self.reply_by_counting(to, batch).await?, true))
             }
             sent => sent.map_err(|error| self.target.error(&format!("documents of {}", to.name), &error)),
@@ -397,6 +400,12 @@ pub(crate) fn duplicates(reply: &Document, may_exist: bool) -> Result<u64, Strin
 fn write_errors(reply: &Document) -> impl Iterator<Item = &Document> {
     let errors = reply.get_array("writeErrors").into_iter().flatten();
     errors.filter_map(Bson::as_document)
+}
+
+/// The class of the first write error that is no duplicate.
+fn class_of_rejection(reply: &Document) -> ErrorClass {
+    let first = write_errors(reply).find(|error| !is_duplicate(error));
+    first.map_or(ErrorClass::Content, |error| ErrorClass::of_write_error(reply, error))
 }
 
 fn has_only_duplicates(reply: &Document) -> bool {

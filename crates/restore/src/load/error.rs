@@ -3,6 +3,8 @@
 use headwater_model::Namespace;
 use headwater_point::source::SourceError;
 
+use super::ErrorClass;
+
 /// Why a load ended. With its cursor it can be resumed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LoadError {
@@ -53,9 +55,11 @@ pub enum LoadError {
         /// The command and the collection.
         what: String,
     },
-    /// The server rejects something permanently.
+    /// The server rejects something, and does not say that this will pass.
     #[error("the target rejected {what}: {detail}")]
     Refused {
+        /// What that says about the request.
+        class: ErrorClass,
         /// The command or the collection.
         what: String,
         /// The message of the server.
@@ -111,6 +115,14 @@ pub enum LoadError {
     /// The backup cannot be read.
     #[error(transparent)]
     Source(#[from] SourceError),
+    /// The guard of a follower lets no write pass at present.
+    #[error("{reason}")]
+    Guard {
+        /// Whether that is expected to pass by itself.
+        is_transient: bool,
+        /// Why, for people.
+        reason: String,
+    },
     /// The cursor could not be saved.
     #[error("progress of the restore could not be saved: {0}")]
     ProgressNotSaved(String),
@@ -148,6 +160,12 @@ impl LoadError {
         }
     }
 
+    /// The error for content that the server does not take.
+    pub fn of_content(what: String, detail: String) -> LoadError {
+        let class = ErrorClass::Content;
+        LoadError::Refused { class, what, detail }
+    }
+
     /// What [`LoadError::Unauthorized`] names in place of a command if the server rejects the credentials themselves.
     pub const LOGIN: &str = "the login";
 
@@ -163,7 +181,10 @@ impl LoadError {
     pub(super) fn is_general(&self) -> bool {
         matches!(
             self,
-            LoadError::Unreachable { .. } | LoadError::ProgressNotSaved(_) | LoadError::Source(SourceError::Away(_))
+            LoadError::Unreachable { .. }
+                | LoadError::Guard { .. }
+                | LoadError::ProgressNotSaved(_)
+                | LoadError::Source(SourceError::Away(_))
         )
     }
 }

@@ -4,12 +4,11 @@ use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_point::accounts::should_restore;
-use headwater_point::naming::{Item, Kind};
+use headwater_point::naming::Item;
 use headwater_point::source::all_documents;
-use headwater_point::timeseries;
 
-use super::compare::{Differences, differences};
-use super::create::{CreatePlan, index_label, portable_index, replace_nan_expiry};
+use super::compare::{Differences, comparable_index, comparable_options, differences};
+use super::create::{CreatePlan, index_label};
 use super::target::{code, error_code, majority};
 use super::{Load, LoadError};
 
@@ -67,9 +66,8 @@ impl Load<'_> {
         }
 
         // The first attempt failed on a collation version or an unknown option.
-        self.run_ignoring_collation(to, &command, "createIndexes")
-            .await
-            .map(drop)
+        let created = self.run_ignoring_collation(to, &command).await;
+        created.map_err(|error| self.definition_error(&format!("createIndexes of {to}"), &error))
     }
 
     /// Sets the bounds and the expiry of a collection, which must not apply while documents are written.
@@ -111,8 +109,7 @@ impl Load<'_> {
             let name = index_label(stored, to);
             match found.iter().position(|index| index.get("name") == stored.get("name")) {
                 Some(position) => {
-                    let mut wanted = self.features.index(portable_index(stored));
-                    replace_nan_expiry(&mut wanted);
+                    let wanted = comparable_index(stored, self.features);
                     // An index with further options is another index.
                     let Differences { changed, added } = differences(&wanted, &found.remove(position));
                     self.report_changes(&name, &[changed, added].concat());
@@ -139,12 +136,12 @@ impl Load<'_> {
         }
 
         if !self.progress.lacks_options(to) {
-            self.verify_options(item, plan, &data.options).await?;
+            self.verify_options(item, plan).await?;
         }
         Ok(())
     }
 
-    async fn verify_options(&self, item: &Item, plan: &CreatePlan, stored: &Document) -> Result<(), LoadError> {
+    async fn verify_options(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         let listed = self
             .target
             .existing_items(&plan.name.db, &[&plan.name.coll])
@@ -152,16 +149,7 @@ impl Load<'_> {
             .pop();
         let found = listed.and_then(|listed| listed.options).unwrap_or_default();
 
-        let [wanted, found] = [self.features.options(stored, &item.to).0, found].map(|options| match item.kind {
-            Kind::TimeSeries => {
-                let mut seen = timeseries::seen_options(&options);
-                // Servers keep the mark of a mixed schema there.
-                seen.remove("storageEngine");
-                seen
-            }
-            _ => options,
-        });
-
+        let [wanted, found] = comparable_options(item, self.features, found);
         let Differences { changed, added } = differences(&wanted, &found);
         self.report_changes(&item.to.to_string(), &changed);
         if !added.is_empty() {

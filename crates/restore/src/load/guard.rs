@@ -18,7 +18,7 @@ use super::{LoadError, Target};
 #[async_trait]
 pub trait Guard: std::fmt::Debug + Send + Sync {
     /// Is asked before each attempt of a command with a write concern, and may add arguments. `Err` says why it must not be sent.
-    async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), String>;
+    async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), LoadError>;
 
     /// Inserts documents into a collection that [`takes_transactions`]. With `may_exist`, an earlier load may have sent some.
     async fn insert(&self, to: &DataCollection, documents: &[Bytes], may_exist: bool) -> Result<(), LoadError>;

@@ -27,6 +27,7 @@ use mongodb::{Client, Cursor};
 use super::address::LazyConnection;
 use super::data_collection::DataCollection;
 use super::documents::number;
+use super::error_class::ErrorClass;
 use super::{Guard, address, advice, withheld};
 use crate::load::error::LoadError;
 
@@ -77,19 +78,10 @@ pub mod code {
     pub const OUT_OF_DISK: i32 = 14031;
     /// A database whose name differs by case only exists.
     pub const OTHER_CASE: i32 = 13297;
+    pub const OBJECT_TOO_LARGE: i32 = 10334;
     pub const DUPLICATE_KEY: i32 = 11000;
     pub const COLLATION_VERSION: i32 = 161;
     pub const INDEX_OPTION: i32 = 197;
-    /// The server rejects a definition: a bad value, an unknown option, an index of a kind that it lacks, two documents with one
-    /// key. Codes from 10000 on are the server's own assertions, most of which are about the request.
-    pub const OF_DEFINITIONS: [i32; 17] = [2, 9, 14, 40, 52, 56, 67, 72, 73, 85, 86, 115, 166, 167, 168, 197, 224];
-    pub const ASSERTIONS_FROM: i32 = 10_000;
-    /// Assertions about the server's own state: shut down, interrupted, a database whose name differs by case only, a full disk.
-    pub const OF_SERVER_STATE: [i32; 6] = [11600, 11601, 11602, OTHER_CASE, STALE_CONFIG, OUT_OF_DISK];
-    /// Temporary errors: the node changed its role, cannot be reached for a while, or is overloaded (462).
-    pub const TRANSIENT: [i32; 17] = [
-        6, 7, 64, 89, 91, 112, 134, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436, 50, 462,
-    ];
 }
 
 /// A connected target. Cheap to clone.
@@ -238,6 +230,11 @@ impl Target {
         self
     }
 
+    /// Tells the listener what holds a write up; `None` once it has succeeded.
+    pub(super) fn report_obstacle(&self, reason: Option<&str>) {
+        self.listener.notify(reason);
+    }
+
     /// Whether errors have only the codes of the server. A restore with rules needs that, since messages quote documents.
     pub fn withholding_messages(self, withholds_messages: bool) -> Target {
         Target {
@@ -246,7 +243,8 @@ impl Target {
         }
     }
 
-    fn message(&self, error: &Error) -> String {
+    /// The message of an error, as far as it may be shown.
+    pub fn message(&self, error: &Error) -> String {
         match withheld::message(error) {
             Some(code) if self.withholds_messages => code,
             _ => message::plain(&error.to_string()),
@@ -305,7 +303,7 @@ impl Target {
     pub async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
-            Err(error) if error_code(&error).is_some() && !is_transient(&error) => Ok(None),
+            Err(error) if error_code(&error).is_some() && !ErrorClass::of(&error).is_transient() => Ok(None),
             Err(error) => Err(self.error(command.keys().next().map_or("", String::as_str), &error)),
         }
     }
@@ -403,7 +401,7 @@ impl Target {
     }
 
     /// The indexes of a collection, as they are stored.
-    pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadError> {
+    pub async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadError> {
         let command = data.reading(doc! { "listIndexes": &data.name.coll });
         let listed = self.listed(&data.name.db, &command).await;
         listed.map_err(|error| self.error(&format!("listIndexes of {}", data.name), &error))
@@ -468,21 +466,23 @@ impl Target {
 
     /// As [`Target::error`], for a command that defines something.
     pub(super) fn definition_error(&self, what: &str, error: &Error) -> LoadError {
-        let is_about_definition = match error_code(error) {
-            Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_SERVER_STATE.contains(&code),
-            Some(code) => code::OF_DEFINITIONS.contains(&code),
-            None => is_unreadable(error),
-        };
         match self.error(what, error) {
-            LoadError::Refused { what, detail } if is_about_definition => LoadError::Definition { what, detail },
+            LoadError::Refused { class, what, detail } if class.rejects_definition() => {
+                LoadError::Definition { what, detail }
+            }
             other => other,
         }
     }
 
     /// The error of a request, for users.
     pub fn error(&self, what: &str, error: &Error) -> LoadError {
+        if let Some(of_guard) = error.get_custom::<LoadError>() {
+            return of_guard.clone();
+        }
+
         let detail = error.get_custom::<String>().cloned();
         let detail = detail.unwrap_or_else(|| self.message(error));
+        let class = ErrorClass::of(error);
         match error_code(error) {
             Some(code::UNAUTHORIZED) => LoadError::Unauthorized {
                 what: what.to_owned(),
@@ -494,7 +494,8 @@ impl Target {
                 detail,
             },
             Some(code::NAMESPACE_EXISTS) => LoadError::Taken { what: what.to_owned() },
-            Some(code) if !code::TRANSIENT.contains(&code) => LoadError::Refused {
+            Some(code) if !class.is_transient() => LoadError::Refused {
+                class,
                 what: what.to_owned(),
                 detail: advice::refused(code, &detail),
             },
@@ -505,6 +506,7 @@ impl Target {
             },
             // The server did answer, although the driver cannot read it.
             _ if is_unreadable(error) => LoadError::Refused {
+                class,
                 what: what.to_owned(),
                 detail: "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
             },
@@ -555,8 +557,8 @@ impl Retries<'_> {
                     "the connection was lost during the creation: {failure}"
                 )));
             }
-            None if is_transient(&failure) => failure,
-            None if self.repeated && is_unreadable(&failure) => return Err(Error::custom(UnreadableReply)),
+            None if ErrorClass::of(&failure).is_transient() => failure,
+            None if self.repeated && has_unusable_reply(&failure) => return Err(Error::custom(UnreadableReply)),
             None => return Err(failure),
         };
 
@@ -565,9 +567,13 @@ impl Retries<'_> {
         };
 
         let target = self.target;
+        let state = match ErrorClass::of(&failure) {
+            ErrorClass::Overloaded => "is overloaded",
+            _ => "does not answer",
+        };
         let failure = target.message(&failure);
-        tracing::warn!(target = %target.shown, error = %failure, "restore target does not answer; retrying");
-        let reason = format!("the target {} does not answer: {failure}", target.shown);
+        tracing::warn!(target = %target.shown, error = %failure, "restore target {state}; retrying");
+        let reason = format!("the target {} {state}: {failure}", target.shown);
         target.listener.notify(Some(&reason));
 
         tokio::time::sleep(*pause).await;
@@ -588,6 +594,11 @@ pub fn is_unreadable(error: &Error) -> bool {
     matches!(*error.kind, ErrorKind::Bson(_) | ErrorKind::InvalidResponse { .. }) || may_have_had_an_effect(error)
 }
 
+/// Whether a write may have run although its reply tells nothing: that is unreadable, or was too large to be sent.
+pub(super) fn has_unusable_reply(error: &Error) -> bool {
+    is_unreadable(error) || error_code(error) == Some(code::OBJECT_TOO_LARGE)
+}
+
 /// Whether the last answer to a command cannot be read and an earlier attempt may have had an effect.
 pub(super) fn may_have_had_an_effect(error: &Error) -> bool {
     error.get_custom::<UnreadableReply>().is_some()
@@ -602,14 +613,6 @@ pub fn error_code(error: &Error) -> Option<i32> {
     match &*error.kind {
         ErrorKind::Command(error) => Some(error.code),
         _ => None,
-    }
-}
-
-fn is_transient(error: &Error) -> bool {
-    match &*error.kind {
-        ErrorKind::Command(error) => code::TRANSIENT.contains(&error.code),
-        ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. } | ErrorKind::ServerSelection { .. } => true,
-        _ => false,
     }
 }
 
@@ -659,12 +662,8 @@ fn transient_write_error(reply: &Document) -> Option<String> {
         return Some(text(error));
     }
     let errors = reply.get_array("writeErrors").ok()?;
-    let has_transient_code = |error: &&Document| error.get_i32("code").is_ok_and(|c| code::TRANSIENT.contains(&c));
-    errors
-        .iter()
-        .filter_map(Bson::as_document)
-        .find(has_transient_code)
-        .map(text)
+    let is_transient = |error: &&Document| ErrorClass::of_write_error(reply, error).is_transient();
+    errors.iter().filter_map(Bson::as_document).find(is_transient).map(text)
 }
 
 #[cfg(test)]

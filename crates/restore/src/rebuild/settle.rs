@@ -6,6 +6,7 @@ use futures::future::join_all;
 use headwater_model::Namespace;
 
 use super::NewCluster;
+use crate::load::ErrorClass;
 use crate::load::documents::duplicates;
 use crate::load::target::{code, error_code, majority};
 use crate::load::{LoadError, Target};
@@ -34,6 +35,7 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
     for target in new.shards.values().chain([&new.config]) {
         let reply = target.run("config", &command).await?;
         duplicates(&reply, false).map_err(|detail| LoadError::Refused {
+            class: ErrorClass::Content,
             what: format!("the cluster parameter {CARDINALITY}"),
             detail,
         })?;

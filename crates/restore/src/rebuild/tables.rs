@@ -16,6 +16,7 @@ use headwater_point::source::{Row, Rows, Source, SourceError, rows_by_name};
 use parking_lot::Mutex;
 
 use super::Members;
+use crate::load::ErrorClass;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN};
@@ -115,6 +116,7 @@ impl Rows for TableRows<'_> {
 
 async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadError> {
     let refused = |detail| LoadError::Refused {
+        class: ErrorClass::Content,
         what: format!("documents of {namespace}"),
         detail,
     };

@@ -55,7 +55,7 @@ impl Trial<'_> {
             scratch: scratch_in_memory(self.subject.anchor()).await?,
             skipped: &Skipped::of(self.request),
         };
-        let (source, _) = opening.source(Extent::Only(wanted), Repeats::Unnoticed).await?;
+        let (source, _) = opening.source(Extent::Sampled(wanted), Repeats::Unnoticed).await?;
         Ok(Ruled::new(source, set).await?)
     }
 
@@ -72,6 +72,7 @@ impl Trial<'_> {
 
     fn remarks(&self, set: &RuleSet, level: Level) -> Vec<String> {
         let mut remarks = warnings(self.request);
+        remarks.extend(set.version_warning.clone());
 
         if self.request.to.is_streamed() && !set.validators.is_empty() {
             let names = readable::some_of(

@@ -92,6 +92,14 @@ pub async fn uuid_of(client: &Client, name: &str) -> Result<Bson> {
     collection.get_document("info")?.get("uuid").cloned().context("no UUID")
 }
 
+pub fn insert(collection: &str, document: Document) -> Document {
+    doc! { "insert": collection, "documents": [document] }
+}
+
+pub fn index(collection: &str, definition: Document) -> Document {
+    doc! { "createIndexes": collection, "indexes": [definition] }
+}
+
 pub fn update(collection: &str, filter: Document, change: Document) -> Document {
     doc! { "update": collection, "updates": [{ "q": filter, "u": change, "multi": true }] }
 }

@@ -6,20 +6,12 @@ use headwater_tests::verification::instant_of;
 use headwater_tests::{Process, until};
 use mongodb::Client;
 
-use super::setup::{MARKS, Pair, contents_of, delete, raise_orders, update, uuid_of};
+use super::setup::{MARKS, Pair, contents_of, delete, index, insert, raise_orders, update, uuid_of};
 use crate::setup::case::{count, fill, names, run, says};
 use crate::setup::fail_point::FailPoint;
 
 /// Everything with this date has expired. The source keeps it, since its TTL monitor is off.
 const LONG_AGO: DateTime = DateTime::from_millis(1_600_000_000_000);
-
-fn insert(collection: &str, document: Document) -> Document {
-    doc! { "insert": collection, "documents": [document] }
-}
-
-fn index(collection: &str, definition: Document) -> Document {
-    doc! { "createIndexes": collection, "indexes": [definition] }
-}
 
 fn rename_member(id: i32, name: &str) -> Document {
     update("members", doc! { "_id": id }, doc! { "$set": { "name": name } })

@@ -29,8 +29,12 @@ impl<'a> FailPoint<'a> {
     }
 
     pub async fn until_hit(&self) -> Result<()> {
+        self.until_hits(1).await
+    }
+
+    pub async fn until_hits(&self, hits: i64) -> Result<()> {
         let wait =
-            doc! { "waitForFailPoint": "failCommand", "timesEntered": self.earlier_hits + 1, "maxTimeMS": 120_000 };
+            doc! { "waitForFailPoint": "failCommand", "timesEntered": self.earlier_hits + hits, "maxTimeMS": 120_000 };
         run(self.server, "admin", wait).await.map(drop)
     }
 

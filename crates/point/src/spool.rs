@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{BlockId, limits};
-use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
 
 /// A sort key and a value.
 pub type Row = (Bytes, Bytes);
@@ -19,12 +19,14 @@ const ROW_OVERHEAD: usize = 128;
 
 /// Takes rows in any order. Rows with equal keys keep their order.
 pub struct Spool {
-    sorted: Sorted,
+    sorted: Runs,
     bytes: usize,
 }
 
 /// Rows that can be read in the order of their keys, any number of times.
-pub struct Sorted {
+pub struct Sorted(Arc<Runs>);
+
+struct Runs {
     scratch: Arc<dyn Blocks>,
     runs: Vec<Vec<BlockId>>,
     /// The last run, which stays in memory.
@@ -35,7 +37,7 @@ impl Spool {
     /// A spool without rows.
     pub fn new(scratch: &Arc<dyn Blocks>) -> Spool {
         Spool {
-            sorted: Sorted {
+            sorted: Runs {
                 scratch: scratch.clone(),
                 runs: Vec::new(),
                 rows: Vec::new(),
@@ -45,7 +47,7 @@ impl Spool {
     }
 
     /// Adds a row.
-    pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RequestError> {
+    pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
         self.bytes += key.capacity() + value.capacity() + ROW_OVERHEAD;
         self.sorted.rows.push((key.into(), value.into()));
         if !limits::SPOOL_RUN_BYTES.is_reached_by(self.bytes) {
@@ -55,9 +57,9 @@ impl Spool {
     }
 
     /// Sorts the rows in memory, and moves them to the scratch store as one run.
-    async fn spill(&mut self) -> Result<(), RequestError> {
+    async fn spill(&mut self) -> Result<(), StoreError> {
         self.bytes = 0;
-        let Sorted { scratch, runs, rows } = &mut self.sorted;
+        let Runs { scratch, runs, rows } = &mut self.sorted;
         rows.sort_by(|a, b| a.0.cmp(&b.0));
 
         let mut run = Vec::new();
@@ -81,44 +83,45 @@ impl Spool {
     /// Ends the input.
     pub fn finish(mut self) -> Sorted {
         self.sorted.rows.sort_by(|a, b| a.0.cmp(&b.0));
-        self.sorted
+        Sorted(Arc::new(self.sorted))
     }
 }
 
 impl Sorted {
     /// Reads from the first row on.
-    pub fn read(&self) -> Rows<'_> {
+    pub fn read(&self) -> Rows {
         Rows {
-            scratch: &self.scratch,
-            runs: self.runs.iter().map(|run| (run.iter(), Bytes::new())).collect(),
-            in_memory: self.rows.iter(),
+            sorted: self.0.clone(),
+            runs: vec![(0, Bytes::new()); self.0.runs.len()],
+            read_in_memory: 0,
             next: BTreeSet::new(),
-            to_advance: (0..=self.runs.len()).collect(),
+            to_advance: (0..=self.0.runs.len()).collect(),
         }
     }
 }
 
 /// Merges the runs.
 #[derive(Clone)]
-pub struct Rows<'a> {
-    scratch: &'a Arc<dyn Blocks>,
-    /// The unread blocks of each run, and the rest of its current one.
-    runs: Vec<(std::slice::Iter<'a, BlockId>, Bytes)>,
-    in_memory: std::slice::Iter<'a, Row>,
+pub struct Rows {
+    sorted: Arc<Runs>,
+    /// How many blocks of each run are read, and the rest of the last one.
+    runs: Vec<(usize, Bytes)>,
+    read_in_memory: usize,
     /// The next key of each run, with the index of the run. The rows in memory have the index after the last stored run.
     next: BTreeSet<(Bytes, usize)>,
     /// The runs whose next key is not read yet.
     to_advance: Vec<usize>,
 }
 
-impl Rows<'_> {
+impl Rows {
     /// The next key or value of a stored run.
-    async fn part(&mut self, run: usize) -> Result<Option<Bytes>, RequestError> {
-        let (blocks, rest) = &mut self.runs[run];
+    async fn part(&mut self, run: usize) -> Result<Option<Bytes>, StoreError> {
+        let (read_blocks, rest) = &mut self.runs[run];
         if rest.is_empty()
-            && let Some(block) = blocks.next()
+            && let Some(block) = self.sorted.runs[run].get(*read_blocks)
         {
-            *rest = self.scratch.get(*block).await?;
+            *rest = self.sorted.scratch.get(*block).await?;
+            *read_blocks += 1;
         }
         if rest.is_empty() {
             return Ok(None);
@@ -127,13 +130,13 @@ impl Rows<'_> {
     }
 
     /// The key of the next row.
-    pub async fn peek(&mut self) -> Result<Option<&Bytes>, RequestError> {
+    pub async fn peek(&mut self) -> Result<Option<&Bytes>, StoreError> {
         while let Some(run) = self.to_advance.pop() {
             tokio::task::coop::consume_budget().await;
             let key = if run < self.runs.len() {
                 self.part(run).await?
             } else {
-                self.in_memory.as_slice().first().map(|(key, _)| key.clone())
+                self.sorted.rows.get(self.read_in_memory).map(|(key, _)| key.clone())
             };
             self.next.extend(key.map(|key| (key, run)));
         }
@@ -141,7 +144,7 @@ impl Rows<'_> {
     }
 
     /// The next row, if its key has this prefix.
-    pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, RequestError> {
+    pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, StoreError> {
         let is_wanted = self.peek().await?.is_some_and(|key| key.starts_with(prefix));
         if !is_wanted {
             return Ok(None);
@@ -154,24 +157,25 @@ impl Rows<'_> {
         Ok(if run < self.runs.len() {
             self.part(run).await?.map(|value| (key, value))
         } else {
-            self.in_memory.next().cloned()
+            self.read_in_memory += 1;
+            self.sorted.rows.get(self.read_in_memory - 1).cloned()
         })
     }
 
     /// The next row.
-    pub async fn next(&mut self) -> Result<Option<Row>, RequestError> {
+    pub async fn next(&mut self) -> Result<Option<Row>, StoreError> {
         self.next_with(&[]).await
     }
 }
 
 /// Appends bytes with their length.
-pub(super) fn put_part(out: &mut Vec<u8>, part: &[u8]) {
+pub fn put_part(out: &mut Vec<u8>, part: &[u8]) {
     out.put_u32(part.len() as u32);
     out.extend_from_slice(part);
 }
 
 /// Reads what [`put_part`] wrote. The same request wrote it, and the store verifies its blocks.
-pub(super) fn take_part(bytes: &mut Bytes) -> Bytes {
+pub fn take_part(bytes: &mut Bytes) -> Bytes {
     let length = bytes.get_u32() as usize;
     bytes.split_to(length)
 }
