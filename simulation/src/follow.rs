@@ -1,5 +1,5 @@
-//! A standby. A restore follows the backup through all faults of its seed, while its target holds elections and loses messages. It
-//! must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a power cut. In the
+//! A standby. A restore follows the backup through all faults of its seed, while its target holds elections, loses messages,
+//! answers with errors and aborts costly transactions. It must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a power cut. In the
 //! drill of a loss, the source instead loses everything during an outage, and nobody looks for days.
 
 use std::cell::RefCell;
@@ -137,8 +137,11 @@ impl<'a> Standby<'a> {
 
     async fn disturb_target(&self) {
         let mut random = self.world.parts.rng("target");
+        // A small server stays small after the faults.
+        self.target.lock().costliest_transaction = random.gen_bool(0.7).then(|| 1 << random.gen_range(0..6));
         while self.has_faults() && self.world.parts.draw.mode == Mode::Swarm {
             self.target.lock().lost_per_thousand = [0, 0, 2, 10][random.gen_range(0..4)];
+            self.target.lock().failed_per_thousand = [0, 5, 30, 300][random.gen_range(0..4)];
             sleep(Duration::from_millis(random.gen_range(1..60_000))).await;
 
             self.target.lock().step_down();
@@ -146,6 +149,7 @@ impl<'a> Standby<'a> {
             self.target.lock().is_down = false;
         }
         self.target.lock().lost_per_thousand = 0;
+        self.target.lock().failed_per_thousand = 0;
     }
 
     fn judge_history(&self) -> Result<(), Violation> {

@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use crate::obstacles::{Obstacle, OwnObstacles, Service};
 use crate::process::KillSwitch;
 use crate::trace;
-use server::Server;
+use server::{OUT_OF_THE_BLUE, Server};
 
 /// The connection string of the target.
 pub const URI: &str = "mongodb://standby:27017/?replicaSet=standby";
@@ -78,14 +78,23 @@ impl Link {
         Ok(())
     }
 
+    fn answer(&self, db: &str, command: &Document, transaction: Option<u64>) -> Option<Document> {
+        let mut server = self.server.lock();
+        let mut random = self.random.lock();
+        if random.gen_ratio(server.failed_per_thousand, 1000) {
+            let failure = OUT_OF_THE_BLUE[random.gen_range(0..OUT_OF_THE_BLUE.len())];
+            return Some(server.fail(db, command, transaction, failure));
+        }
+        server.answer(db, command, transaction)
+    }
+
     async fn exchange(self, db: String, command: Vec<u8>, transaction: Option<u64>) -> io::Result<Vec<u8>> {
         let command = RawDocument::from_bytes(&command).and_then(Document::try_from);
         let command = command.map_err(io::Error::other)?;
         self.travel().await?;
 
         let reply = loop {
-            let answered = self.server.lock().answer(&db, &command, transaction);
-            match answered {
+            match self.answer(&db, &command, transaction) {
                 Some(reply) => break reply,
                 None => sleep(LOCK_POLL).await,
             }

@@ -1,10 +1,11 @@
 //! Checks every state of a follower's target. Whenever no step is open, and forever after its promotion, it must have exactly
-//! what the source had at the point in time of its mark.
+//! what the source had at the point in time of its mark. It loads a collection again only after it has compared that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Document, doc};
 use headwater_model::{Namespace, Ts};
+use serde_json::Value;
 
 use super::restored;
 use crate::mongo::Shared;
@@ -37,6 +38,19 @@ pub struct StandbyOracle {
     pub resting_at: Option<Ts>,
     /// The entry that has completed a loss which nobody accepts.
     pub unaccepted_loss: Option<Ts>,
+    /// The collections that were complete in the open step, and that nobody has compared. Each has its UUID in the backup.
+    uncompared: BTreeMap<Namespace, Value>,
+    open_step: Option<Value>,
+}
+
+/// The documents beside the mark, and the mark itself, as the follower reads them.
+fn ledger(state: &Collections) -> Vec<Value> {
+    let marks = state
+        .0
+        .iter()
+        .filter(|(name, _)| name.db == Namespace::FOLLOWER_DATABASE);
+    let documents = marks.flat_map(|(_, marks)| marks.documents.values());
+    Vec::from_iter(documents.filter_map(|document| serde_json::from_str(document.get_str("json").ok()?).ok()))
 }
 
 impl StandbyOracle {
@@ -56,7 +70,9 @@ impl StandbyOracle {
             }
             self.resting_at = at.filter(|_| !mark.contains_key("to"));
         }
-        let Some(at) = self.resting_at else { return Ok(()) };
+        let Some(at) = self.resting_at else {
+            return self.require_no_reload(state);
+        };
 
         let mut found = Vec::new();
         for (name, collection) in &state.0 {
@@ -74,6 +90,32 @@ impl StandbyOracle {
 
         if self.reached.insert(at) {
             trace::mark("standby checked");
+        }
+        Ok(())
+    }
+
+    /// The model has nothing that a step cannot change in place, so no error of the target may cost a collection.
+    fn require_no_reload(&mut self, state: &Collections) -> Result<(), WrongStandby> {
+        let ledger = ledger(state);
+        let step = ledger.iter().find_map(|entry| entry.get("step")).cloned();
+        if std::mem::replace(&mut self.open_step, step) != self.open_step {
+            self.uncompared.clear();
+        }
+
+        for entry in &ledger {
+            let Ok(name) = serde_json::from_value::<Namespace>(entry["name"].clone()) else {
+                continue;
+            };
+            let uuid = &entry["uuid_in_backup"];
+            if state.0.get(&name).is_some_and(|collection| collection.was_read_whole) {
+                self.uncompared.remove(&name);
+            } else if entry["state"].get("loaded").is_some() && state.0.contains_key(&name) {
+                self.uncompared.insert(name, uuid.clone());
+            } else if entry["state"].get("loading").is_some() && self.uncompared.get(&name) == Some(uuid) {
+                return Err(WrongStandby(format!(
+                    "{name} is loaded again, although nothing was wrong with it"
+                )));
+            }
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use headwater_model::Namespace;
 
 use super::documents::{list, matches, updated};
 use crate::mongo::oplog::id_index;
+use crate::trace;
 
 /// The code and the name of an error.
 pub(super) type Failure = (i32, &'static str);
@@ -34,6 +35,8 @@ pub struct Collection {
     pub indexes: Vec<Document>,
     /// Its documents, by the text of their `_id`.
     pub documents: BTreeMap<String, Arc<Document>>,
+    /// Whether a client has ever read all its documents, as for a comparison.
+    pub was_read_whole: bool,
 }
 
 /// All collections. Cheap to clone.
@@ -48,7 +51,9 @@ pub(super) fn cursor(documents: impl IntoIterator<Item = Document>) -> Document 
 /// The name of a command, and the collection that it names.
 pub(super) fn subject<'a>(db: &str, command: &'a Document) -> (&'a str, Namespace) {
     let verb = command.keys().next().map_or("", String::as_str);
-    (verb, Namespace::new(db, command.get_str(verb).unwrap_or_default()))
+    let name = command.get_str(verb).unwrap_or_default();
+    let whole_name = (verb == "renameCollection").then(|| Namespace::parse(name)).flatten();
+    (verb, whole_name.unwrap_or_else(|| Namespace::new(db, name)))
 }
 
 fn key(document: &Document) -> String {
@@ -71,7 +76,12 @@ impl Collections {
         }
 
         let filter = command.get_document("filter").cloned().unwrap_or_default();
+        if exists && verb == "find" && filter.is_empty() && !command.contains_key("limit") {
+            self.writable(&name)?.was_read_whole = true;
+        }
+
         match verb {
+            "renameCollection" => self.rename(&name, command),
             "listCollections" => Ok(cursor(self.listing(db).filter(|entry| matches(entry, &filter)))),
             "listIndexes" => Ok(cursor(self.0.get(&name).ok_or(NAMESPACE_NOT_FOUND)?.indexes.clone())),
             "find" => Ok(cursor(self.find(&name, &filter))),
@@ -112,6 +122,36 @@ impl Collections {
         self.0.get_mut(name).map(Arc::make_mut).ok_or(NAMESPACE_NOT_FOUND)
     }
 
+    fn rename(&mut self, name: &Namespace, command: &Document) -> Result<Document, Failure> {
+        let to = command
+            .get_str("to")
+            .ok()
+            .and_then(Namespace::parse)
+            .ok_or(NOT_MODELLED)?;
+        if self.0.contains_key(&to) {
+            return Err(NAMESPACE_EXISTS);
+        }
+        let collection = self.0.remove(name).ok_or(NAMESPACE_NOT_FOUND)?;
+        self.0.insert(to, collection);
+        trace::mark("target: collection renamed");
+        Ok(doc! {})
+    }
+
+    /// What `$listCatalog` returns.
+    pub(super) fn catalog(&self) -> impl Iterator<Item = Document> {
+        self.0.iter().map(|(name, collection)| {
+            let mut options = collection.options.clone();
+            options.insert("uuid", &collection.uuid);
+            let indexes = Vec::from_iter(
+                collection
+                    .indexes
+                    .iter()
+                    .map(|spec| doc! { "spec": spec, "ready": true }),
+            );
+            doc! { "db": &name.db, "name": &name.coll, "md": { "options": options, "indexes": indexes } }
+        })
+    }
+
     fn listing(&self, db: &str) -> impl Iterator<Item = Document> {
         let of_database = self.0.iter().filter(move |(name, _)| name.db == db);
         of_database.map(|(name, collection)| {
@@ -132,6 +172,7 @@ impl Collection {
             options: Document::new(),
             indexes: vec![id_index()],
             documents: BTreeMap::new(),
+            was_read_whole: false,
         }
     }
 

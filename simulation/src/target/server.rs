@@ -16,9 +16,27 @@ use crate::trace;
 
 const WRITE_CONFLICT: Failure = (112, "WriteConflict");
 const NO_SUCH_TRANSACTION: Failure = (251, "NoSuchTransaction");
+/// How servers end a transaction that is too much for them.
+const TOO_COSTLY: [Failure; 5] = [
+    WRITE_CONFLICT,
+    NO_SUCH_TRANSACTION,
+    (290, "TransactionExceededLifetimeLimitSeconds"),
+    (365, "TemporarilyUnavailable"),
+    (388, "TransactionTooLargeForCache"),
+];
+/// Errors that say nothing about a command. The last two have codes of later releases.
+pub(super) const OUT_OF_THE_BLUE: [Failure; 6] = [
+    (433, "AdmissionQueueOverflow"),
+    (473, "InterruptedDueToOverload"),
+    (14031, "OutOfDiskSpace"),
+    (46841, "ClientMarkedKilled"),
+    (599, "OfALaterRelease"),
+    (77777, "OfALaterRelease"),
+];
 /// MongoDB's default of `transactionLifetimeLimitSeconds`.
 const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
-const WRITES: [&str; 9] = [
+const WRITES: [&str; 10] = [
+    "renameCollection",
     "insert",
     "update",
     "delete",
@@ -41,6 +59,10 @@ pub struct Server {
     pub is_down: bool,
     /// How many of a thousand commands and replies are lost.
     pub lost_per_thousand: u32,
+    /// How many of a thousand commands fail for no reason.
+    pub failed_per_thousand: u32,
+    /// The most documents of users that a transaction may write.
+    pub costliest_transaction: Option<usize>,
     /// Counts the commands, for cluster times and UUIDs.
     serial: u32,
     last_transaction: u64,
@@ -100,11 +122,21 @@ impl Server {
             }
         };
 
-        let mut reply = outcome.unwrap_or_else(|(code, name)| doc! { "code": code, "codeName": name, "errmsg": name });
-        let verdict = reply.get_str("codeName").unwrap_or("ok");
-        trace::line(&format!("target: {verb} {name} in {transaction:?}: {verdict}"));
-        reply.insert("ok", i32::from(!reply.contains_key("code")));
-        Some(reply)
+        Some(reply(outcome, verb, &name, transaction))
+    }
+
+    /// Fails a command without running it, which aborts its transaction.
+    pub(super) fn fail(
+        &mut self,
+        db: &str,
+        command: &Document,
+        transaction: Option<u64>,
+        failure: Failure,
+    ) -> Document {
+        trace::mark("target: an error out of the blue");
+        self.open.retain(|number, _| Some(*number) != transaction);
+        let (verb, name) = subject(db, command);
+        reply(Err(failure), verb, &name, transaction)
     }
 
     fn read(&mut self, db: &str, command: &Document) -> Result<Document, Failure> {
@@ -117,6 +149,9 @@ impl Server {
             "buildInfo" => doc! { "version": "6.0.5" },
             "getParameter" => doc! { "featureCompatibilityVersion": { "version": "6.0" } },
             "connectionStatus" => doc! { "authInfo": { "authenticatedUsers": [] } },
+            "aggregate" if list(command, "pipeline").any(|stage| stage.contains_key("$listCatalog")) => {
+                cursor(self.collections.catalog())
+            }
             // This is `$currentOp`.
             "aggregate" if db == "admin" => cursor(self.open.keys().map(|number| doc! { "id": *number as i64 })),
             "killSessions" => {
@@ -154,6 +189,11 @@ impl Server {
         if self.conflicts(&transaction, &name, &written) {
             return Err(WRITE_CONFLICT);
         }
+        let is_of_users = name.db != Namespace::FOLLOWER_DATABASE;
+        if is_of_users && self.costliest_transaction.is_some_and(|most| written.len() > most) {
+            trace::mark("target: a transaction was too costly");
+            return Err(TOO_COSTLY[self.serial as usize % TOO_COSTLY.len()]);
+        }
         if !reply.contains_key("writeErrors") {
             transaction.written.insert(name, written);
             self.open.insert(number, transaction);
@@ -184,6 +224,14 @@ impl Server {
         self.history.push(self.collections.clone());
         Ok(doc! {})
     }
+}
+
+fn reply(outcome: Result<Document, Failure>, verb: &str, name: &Namespace, transaction: Option<u64>) -> Document {
+    let mut reply = outcome.unwrap_or_else(|(code, name)| doc! { "code": code, "codeName": name, "errmsg": name });
+    let verdict = reply.get_str("codeName").unwrap_or("ok");
+    trace::line(&format!("target: {verb} {name} in {transaction:?}: {verdict}"));
+    reply.insert("ok", i32::from(!reply.contains_key("code")));
+    reply
 }
 
 fn loses_write(name: &Namespace) -> bool {
