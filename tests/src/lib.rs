@@ -36,6 +36,7 @@ pub mod firewall;
 pub mod fixtures;
 pub mod headwater;
 pub mod http_front;
+pub mod latent_link;
 pub mod log_watch;
 pub mod notified;
 pub mod open_cost;

@@ -19,6 +19,7 @@ mod replay;
 mod report;
 mod requests;
 mod scattered;
+mod writers;
 mod written_source;
 
 use std::time::Duration;
@@ -87,6 +88,9 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "replay" => replay::measure(scale).await?,
             "distant" => distant::measure(scale).await?,
             "follow" => follow::measure(scale).await?,
+            "first-load" => writers::first_load(scale).await?,
+            "promotion" => writers::promotion(scale).await?,
+            "capped" => writers::capped(scale).await?,
             "requests" => requests::measure(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,
             "size" => growth::of_source(Shape::Company, scale).await?,
