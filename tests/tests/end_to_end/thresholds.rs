@@ -10,6 +10,7 @@ use headwater_tests::verification::{compare, instants_come_back, until_complete,
 use headwater_tests::{Headwater, Mongod, ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use serde_json::Value;
 
 use crate::follow::setup::{command, contents_of, follow};
 use crate::setup::case::{run, says, server};
@@ -49,6 +50,11 @@ async fn fill(source: &ReplicaSet, random: &mut StdRng) -> Result<()> {
             .insert_many(mixed_documents(3, random))
             .await?;
     }
+    let index = doc! { "key": { "tags": 1 }, "name": "tags" };
+    run(client, "mixed", doc! { "createIndexes": "tagged", "indexes": [index] }).await?;
+    let tagged = (0..3).map(|id| doc! { "_id": id, "tags": Vec::from_iter(0..1000) });
+    mixed.collection("tagged").insert_many(tagged).await?;
+
     for user in ["a", "b", "c"] {
         run(client, "admin", doc! { "createUser": user, "pwd": "x", "roles": [] }).await?;
     }
@@ -67,6 +73,40 @@ async fn update(source: &ReplicaSet) -> Result<()> {
             .await?;
     }
     Ok(())
+}
+
+/// Only up to 6.0 does `applyOps` log a `$set` as it is. An initial sync then cannot know the order of the fields.
+async fn back_up_patched_source(env: &TestEnvironment, headwater: &Headwater) -> Result<()> {
+    let source = env.replica_set(server("6.0")).await?;
+    crate::setup::case::fill(source.client(), "patched", 0..3).await?;
+    let patch_for_ever = async {
+        for n in 1.. {
+            let patch =
+                |id: i32| doc! { "op": "u", "ns": "shop.patched", "o2": { "_id": id }, "o": { "$set": { "n": n } } };
+            run(
+                source.client(),
+                "admin",
+                doc! { "applyOps": Vec::from_iter((0..3).map(patch)) },
+            )
+            .await?;
+        }
+        anyhow::Ok(())
+    };
+
+    let sync = async {
+        headwater
+            .json(&["deployment", "add", "patched", "--uri", &source.uri()])
+            .await?;
+        let is_complete = |status: &Value| (status["replica_sets"][0]["phase"] == "complete").then_some(());
+        headwater
+            .until("its initial sync", &["status", "patched"], is_complete)
+            .await
+    };
+    tokio::select! {
+        synced = sync => synced?,
+        failed = patch_for_ever => failed?,
+    }
+    says(&command(headwater, "verify source patched --full").await?, 0, &[])
 }
 
 async fn kill_both(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {
@@ -159,6 +199,7 @@ async fn every_target_equals_the_source_beyond_every_threshold() -> Result<()> {
     ensure!(orders.count_documents(doc! { "changes": 1 }).await? == 667);
     let past = format!("query default mixed.orders --at {end} --count");
     says(&command(&headwater, &past).await?, 0, &["2000"])?;
+    back_up_patched_source(&env, &headwater).await?;
 
     // Some need more slices or flushes than this test is sure to have. The standard seeds must reach their marks.
     let marks = include_str!("../../../simulation/src/trace.rs");
