@@ -31,6 +31,8 @@ struct Place {
     folder: PathBuf,
     port: u16,
     gate: Option<Proxy>,
+    /// How far its clock is wrong from its next start on, as libfaketime spells that.
+    clock_offset: Option<&'static str>,
     process: Option<Process>,
 }
 
@@ -72,6 +74,7 @@ impl ThreeDaemons {
                     Some(rules) => Some(Proxy::before(number, port, rules).await?),
                     None => None,
                 },
+                clock_offset: None,
                 process: None,
             });
         }
@@ -100,6 +103,13 @@ impl ThreeDaemons {
         let place = self.daemons.get_mut(number).context("no such daemon")?;
         place.binary = binary.to_owned();
         Ok(())
+    }
+
+    /// Restarts a daemon with a clock that is wrong, as by `+20m`, or right again.
+    pub async fn restart_with_clock(&mut self, number: usize, offset: Option<&'static str>) -> Result<()> {
+        self.daemon(number)?.kill()?;
+        self.daemons[number].clock_offset = offset;
+        self.start_daemon(number).await
     }
 
     /// Lets agents use this build from their next start on.
@@ -135,6 +145,10 @@ impl ThreeDaemons {
         let role = format!("daemon-{number}");
         let place = self.daemons.get(number).context("no such daemon")?;
         let mut command = self.headwater.logged_from(&place.binary, &role)?;
+        if let Some(offset) = place.clock_offset {
+            command.env("LD_PRELOAD", xtask::tools::libfaketime()?);
+            command.envs([("FAKETIME", offset), ("DONT_FAKE_MONOTONIC", "1")]);
+        }
         let others: Vec<String> = self
             .daemons
             .iter()

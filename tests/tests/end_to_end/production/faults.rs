@@ -15,6 +15,8 @@ pub enum Fault {
     LeaderLosesCopy,
     AgentLosesSource,
     OwnerLosesStandby,
+    /// The buckets reject its signatures.
+    OwnerHasWrongClock,
     LeaderDies,
     AgentFreezes,
     ShardRestarts,
@@ -22,11 +24,12 @@ pub enum Fault {
     StoreFullDuringKeyRotation,
 }
 
-pub const ALL: [Fault; 9] = [
+pub const ALL: [Fault; 10] = [
     Fault::OwnerLosesStoreAndWebhook,
     Fault::LeaderLosesCopy,
     Fault::AgentLosesSource,
     Fault::OwnerLosesStandby,
+    Fault::OwnerHasWrongClock,
     Fault::LeaderDies,
     Fault::AgentFreezes,
     Fault::ShardRestarts,
@@ -49,6 +52,7 @@ pub async fn survive(installation: &mut Installation<'_>, fault: Fault) -> Resul
         Fault::LeaderLosesCopy => firewalls.copy.block(daemons.daemon(leader)?),
         Fault::AgentLosesSource => firewalls.source.block(daemons.agent(agent)?),
         Fault::OwnerLosesStandby => firewalls.standby.block(daemons.daemon(owner)?),
+        Fault::OwnerHasWrongClock => daemons.restart_with_clock(owner, Some("+20m")).await?,
         Fault::LeaderDies => daemons.daemon(leader)?.kill()?,
         Fault::AgentFreezes => daemons.agent(agent)?.freeze()?,
         Fault::ShardRestarts => _ = installation.sources.cluster.restart_shard(0).await?,
@@ -60,6 +64,7 @@ pub async fn survive(installation: &mut Installation<'_>, fault: Fault) -> Resul
 
     installation.firewalls.open();
     match fault {
+        Fault::OwnerHasWrongClock => installation.daemons.restart_with_clock(owner, None).await?,
         Fault::LeaderDies => installation.daemons.start_daemon(leader).await?,
         Fault::AgentFreezes => installation.daemons.agent(agent)?.resume()?,
         _ => {}
