@@ -42,8 +42,11 @@ async fn expiry_is_known_by_its_rule(site: &Site<'_>) -> Result<()> {
         .update_many(doc! {}, doc! { "$set": { "until": day(-1) } })
         .await?;
     expire().await?;
-    site.undo(&site.advised(&format!("--since {since}")).await?).await?;
-    ensure!(logins.count_documents(doc! { "until": day(1) }).await? == 70);
+    let advised = site.advised(&format!("--since {since}")).await?;
+    let shown = text(site.headwater, &format!("changes --since {since}")).await?;
+    let report = site.undo(&advised).await?;
+    let back = logins.count_documents(doc! { "until": day(1) }).await?;
+    ensure!(back == 70, "{back} after {advised}: {report}\n{shown}");
     Ok(())
 }
 
