@@ -31,8 +31,8 @@ struct Place {
     folder: PathBuf,
     port: u16,
     gate: Option<Proxy>,
-    /// How far its clock is wrong from its next start on, as libfaketime spells that.
-    clock_offset: Option<&'static str>,
+    /// The file from which libfaketime reads how far its clock is wrong.
+    clock: Option<PathBuf>,
     process: Option<Process>,
 }
 
@@ -51,15 +51,25 @@ impl Place {
 impl ThreeDaemons {
     /// Starts so many daemons, and waits until all of them vote.
     pub async fn start(headwater: Headwater, daemons: usize) -> Result<ThreeDaemons> {
-        ThreeDaemons::start_among(headwater, daemons, None).await
+        ThreeDaemons::start_among(headwater, daemons, None, false).await
     }
 
     /// Like [`ThreeDaemons::start`], with proxies between the daemons. Commands and agents call the daemons directly.
     pub async fn start_gated(headwater: Headwater, daemons: usize) -> Result<ThreeDaemons> {
-        ThreeDaemons::start_among(headwater, daemons, Some(Rules::default())).await
+        ThreeDaemons::start_among(headwater, daemons, Some(Rules::default()), false).await
     }
 
-    async fn start_among(headwater: Headwater, daemons: usize, rules: Option<Rules>) -> Result<ThreeDaemons> {
+    /// Like [`ThreeDaemons::start`], with clocks that [`ThreeDaemons::set_clock`] can change.
+    pub async fn start_with_clocks(headwater: Headwater, daemons: usize) -> Result<ThreeDaemons> {
+        ThreeDaemons::start_among(headwater, daemons, None, true).await
+    }
+
+    async fn start_among(
+        headwater: Headwater,
+        daemons: usize,
+        rules: Option<Rules>,
+        has_clocks: bool,
+    ) -> Result<ThreeDaemons> {
         let mut places = Vec::new();
         for number in 0..daemons {
             let port = free_port()?;
@@ -74,7 +84,7 @@ impl ThreeDaemons {
                     Some(rules) => Some(Proxy::before(number, port, rules).await?),
                     None => None,
                 },
-                clock_offset: None,
+                clock: has_clocks.then(|| headwater.folder().join(format!("clock-{number}"))),
                 process: None,
             });
         }
@@ -87,6 +97,9 @@ impl ThreeDaemons {
         };
         trio.ask_all_but(None);
         for number in 0..daemons {
+            if has_clocks {
+                trio.set_clock(number, "+0")?;
+            }
             trio.start_daemon(number).await?;
         }
         trio.until_whole().await?;
@@ -105,11 +118,13 @@ impl ThreeDaemons {
         Ok(())
     }
 
-    /// Restarts a daemon with a clock that is wrong, as by `+20m`, or right again.
-    pub async fn restart_with_clock(&mut self, number: usize, offset: Option<&'static str>) -> Result<()> {
-        self.daemon(number)?.kill()?;
-        self.daemons[number].clock_offset = offset;
-        self.start_daemon(number).await
+    /// Makes the clock of a daemon wrong within a second, as by `+20m`, or right again with `+0`.
+    pub fn set_clock(&self, number: usize, offset: &str) -> Result<()> {
+        let clock = self.daemons.get(number).and_then(|place| place.clock.as_ref());
+        let clock = clock.context("that daemon has the real clock")?;
+        let draft = clock.with_extension("new");
+        std::fs::write(&draft, offset)?;
+        Ok(std::fs::rename(draft, clock)?)
     }
 
     /// Lets agents use this build from their next start on.
@@ -145,9 +160,10 @@ impl ThreeDaemons {
         let role = format!("daemon-{number}");
         let place = self.daemons.get(number).context("no such daemon")?;
         let mut command = self.headwater.logged_from(&place.binary, &role)?;
-        if let Some(offset) = place.clock_offset {
+        if let Some(clock) = &place.clock {
             command.env("LD_PRELOAD", xtask::tools::libfaketime()?);
-            command.envs([("FAKETIME", offset), ("DONT_FAKE_MONOTONIC", "1")]);
+            command.env("FAKETIME_TIMESTAMP_FILE", clock);
+            command.envs([("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1")]);
         }
         let others: Vec<String> = self
             .daemons

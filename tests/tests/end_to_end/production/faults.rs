@@ -52,7 +52,7 @@ pub async fn survive(installation: &mut Installation<'_>, fault: Fault) -> Resul
         Fault::LeaderLosesCopy => firewalls.copy.block(daemons.daemon(leader)?),
         Fault::AgentLosesSource => firewalls.source.block(daemons.agent(agent)?),
         Fault::OwnerLosesStandby => firewalls.standby.block(daemons.daemon(owner)?),
-        Fault::OwnerHasWrongClock => daemons.restart_with_clock(owner, Some("+20m")).await?,
+        Fault::OwnerHasWrongClock => daemons.set_clock(owner, "+20m")?,
         Fault::LeaderDies => daemons.daemon(leader)?.kill()?,
         Fault::AgentFreezes => daemons.agent(agent)?.freeze()?,
         Fault::ShardRestarts => _ = installation.sources.cluster.restart_shard(0).await?,
@@ -64,7 +64,7 @@ pub async fn survive(installation: &mut Installation<'_>, fault: Fault) -> Resul
 
     installation.firewalls.open();
     match fault {
-        Fault::OwnerHasWrongClock => installation.daemons.restart_with_clock(owner, None).await?,
+        Fault::OwnerHasWrongClock => installation.daemons.set_clock(owner, "+0")?,
         Fault::LeaderDies => installation.daemons.start_daemon(leader).await?,
         Fault::AgentFreezes => installation.daemons.agent(agent)?.resume()?,
         _ => {}

@@ -117,7 +117,8 @@ impl<'a> Installation<'a> {
 
         let master_keys = env.path().join("master.keys");
         let headwater = configured(env, &firewalls, &master_keys.to_string_lossy()).await?;
-        let daemons = ThreeDaemons::start(headwater.with_env("HEADWATER_ALERTS_WEBHOOK", &webhook), 3).await?;
+        let daemons =
+            ThreeDaemons::start_with_clocks(headwater.with_env("HEADWATER_ALERTS_WEBHOOK", &webhook), 3).await?;
         let mut installation = Installation {
             env,
             sources,
