@@ -20,7 +20,8 @@ use super::{CACHE_MIB, initial_sync, protected};
 const SMALLEST_CACHE_MIB: u32 = 256;
 const RUNS: usize = 3;
 const INSERTED_AT_ONCE: usize = 10_000;
-const CAPPED_DOCUMENT_BYTES: usize = 1000;
+/// A server inserts into a capped collection one document at a time, so a million smaller ones would take it very long.
+const CAPPED_DOCUMENT_BYTES: usize = 10_000;
 
 async fn server(env: &TestEnvironment, cache_mib: u32) -> Result<ReplicaSet> {
     env.replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(cache_mib))
