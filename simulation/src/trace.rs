@@ -186,6 +186,7 @@ pub const MARKS: &[&str] = &[
     "threshold: READ_AHEAD_LISTED_MAX",
     "threshold: STACK_MAX_LAYERS",
     "threshold: VALIDATE_READ_BYTES",
+    "threshold: WINDOW_IMAGES_MAX",
     "trash: a deleted snapshot was taken back",
     "trash: the deployment was removed",
     "user: groom",
