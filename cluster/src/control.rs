@@ -59,7 +59,7 @@ impl Control {
     /// Starts member `node` on the disk `kv`, which is its own.
     ///
     /// On an empty disk it begins the cluster of `settings.voters`. A single voter has its complete state when this
-    /// returns; one of several members gets it as soon as it hears from a leader.
+    /// returns, unless its disk was set back. One of several members gets it as soon as it hears from a leader.
     pub async fn start(
         host: &Host,
         kv: Arc<dyn Kv>,

@@ -63,12 +63,9 @@ impl Node {
         let mut machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
         let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
 
-        // A restarted leader must win an election again, since its disk may have been set back. The only voter need not.
-        let membership = StorageHelper::new(&mut log, &mut machine).get_membership().await;
-        let membership = membership.map_err(|error| failed(&error))?;
-        let voters: Vec<u64> = membership.effective().voter_ids().collect();
-        let is_one_of_several = voters.len() > 1 && voters.contains(&id.0);
-        let has_resigned = is_one_of_several && log.resign(id.0).map_err(|error| failed(&error))?;
+        let restart = Restart::of(id, &mut log, &mut machine, &settings).await?;
+        let must_resign = restart != Restart::Resume;
+        let has_resigned = must_resign && log.resign(id.0).map_err(|error| failed(&error))?;
 
         let state = machine.watch();
         let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);
@@ -82,7 +79,12 @@ impl Node {
             .map_err(|error| failed(&error))?;
 
         let elections = Arc::new(Elections::new(raft.clone(), host, id, activity.clone(), &settings));
-        if has_resigned {
+        if restart == Restart::AwaitOthers {
+            tracing::warn!(
+                "this daemon's directory is older than the store: it waits for daemons that have joined since"
+            );
+            elections.yield_for(TIMEOUTS_FOR_OTHERS);
+        } else if has_resigned {
             // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
             elections.yield_for(1);
         }
@@ -93,7 +95,7 @@ impl Node {
 
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
-        if is_only_voter(&raft, id).await? {
+        if restart == Restart::Resume && is_only_voter(&raft, id).await? {
             wait_until_leader(&raft).await?;
         }
 
@@ -137,6 +139,49 @@ impl Node {
             metrics,
             server,
         })
+    }
+}
+
+/// How many of the longest election timeouts [`Restart::AwaitOthers`] lasts: enough for the others to elect a leader, which then
+/// calls every member.
+const TIMEOUTS_FOR_OTHERS: u32 = 10;
+
+/// How a member begins. If its disk was set back and it resumed its lead, it would write other entries under ids that its
+/// followers already have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Restart {
+    /// It continues as it ended: it has no vote, or it is the only voter and its disk is current.
+    Resume,
+    /// It is one of several voters, and must win an election to lead. An election compares the logs.
+    Resign,
+    /// Its disk shows it as the only voter, but is older than the store. Others may have joined since, and would call it.
+    AwaitOthers,
+}
+
+impl Restart {
+    async fn of(
+        id: NodeId,
+        log: &mut LogStore,
+        machine: &mut StateMachine,
+        settings: &Settings,
+    ) -> Result<Restart, ControlError> {
+        let failed = |error: &dyn std::fmt::Display| ControlError::Start(error.to_string());
+        let membership = StorageHelper::new(log, machine).get_membership().await;
+        let membership = membership.map_err(|error| failed(&error))?;
+        let voters: Vec<u64> = membership.effective().voter_ids().collect();
+
+        if voters.len() > 1 && voters.contains(&id.0) {
+            return Ok(Restart::Resign);
+        }
+        if voters != [id.0] {
+            return Ok(Restart::Resume);
+        }
+
+        let state = machine.state_after_log().map_err(|error| failed(&error))?;
+        if state.history.last_marker < settings.stored_marker {
+            return Ok(Restart::AwaitOthers);
+        }
+        Ok(Restart::Resume)
     }
 }
 

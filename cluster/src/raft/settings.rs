@@ -38,6 +38,8 @@ pub struct Settings {
     pub submit_timeout: Duration,
     /// The state before the first command. It is empty, except in [`crate::Control::fork`].
     pub initial: Arc<State>,
+    /// The number of the cluster's newest marker in the store; 0 if none is known. A disk that lacks it was set back.
+    pub stored_marker: u64,
 }
 
 impl Settings {
@@ -59,6 +61,7 @@ impl Settings {
             entries_kept: 200,
             submit_timeout: Duration::from_secs(30),
             initial: Arc::default(),
+            stored_marker: 0,
         }
     }
 

@@ -12,7 +12,7 @@ use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshot
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::disk::{Disk, DiskError};
+use super::disk::{Disk, DiskError, GapPolicy};
 use super::image;
 use super::records::MetaRecord;
 use super::{Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
@@ -79,6 +79,16 @@ impl StateMachine {
     /// How many entries, counted from the first one ever, the durable image covers.
     pub(crate) fn covered(&self) -> watch::Receiver<u64> {
         self.0.covered.subscribe()
+    }
+
+    /// The state that the whole log leads to, whether or not its entries are committed. Nothing is changed.
+    pub(crate) fn state_after_log(&self) -> Result<Arc<State>, DiskError> {
+        let mut applied = self.0.applied.lock().clone();
+        let next = applied.last.map_or(0, |id| id.index + 1);
+        self.0.disk.walk(next.., GapPolicy::Forbidden, |entry| {
+            applied.carry_out(entry.into());
+        })?;
+        Ok(applied.state)
     }
 
     async fn write_image(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {

@@ -1,14 +1,17 @@
 //! Three members.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
-use headwater_cluster::{NodeId, Settings};
-use headwater_host::memory::MemoryNetwork;
-use headwater_host::{Transport, TransportError};
+use headwater_cluster::history::{HistoryCommand, StoreName};
+use headwater_cluster::{Command, Control, NodeId, Settings};
+use headwater_host::memory::{MemoryDisk, MemoryNetwork};
+use headwater_host::{Kv, Op, Transport, TransportError};
+use headwater_model::Feature;
 
-use crate::process::{Trio, add_key};
+use crate::process::{Trio, add_key, start};
 
 #[tokio::test]
 async fn three_members_elect_replicate_lose_the_leader_and_agree_when_it_is_back() {
@@ -251,4 +254,82 @@ async fn members_on_several_continents_keep_their_leader_with_a_longer_heartbeat
         assert_eq!(trio.submit(add_key(n)).await.0, leader, "command {n}");
     }
     trio.converge(20).await;
+}
+
+fn marker(token: u64) -> Command {
+    Command::History(StoreName::First, HistoryCommand::Issue { token })
+}
+
+async fn write_first_marker(control: &Control) {
+    let begin = Command::BeginCluster {
+        cluster: "one".to_owned(),
+        nodes: [(control.node(), "a:1".to_owned())].into(),
+    };
+    let raise = Command::RaiseLevel {
+        level: Feature::HistoryMarkers.level(),
+        nodes: [control.node()].into(),
+    };
+    for command in [begin, raise, marker(1)] {
+        assert!(!control.submit(command).await.unwrap().is_refused());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_set_back_to_when_it_was_alone_follows_those_that_joined_since() {
+    let (network, first) = (MemoryNetwork::new(), NodeId(1));
+    let boot = async |id: NodeId, disk: &MemoryDisk, stored_marker: u64| {
+        let voters = BTreeMap::from_iter((id == first).then(|| (first, String::new())));
+        let settings = Settings {
+            stored_marker,
+            ..Settings::among(voters, Arc::new(network.transport(id.0)))
+        };
+        let member = start(disk, id, settings).await.unwrap();
+        network.join(id.0, member.control.server());
+        member
+    };
+
+    let disk = MemoryDisk::new();
+    let founder = boot(first, &disk, 0).await;
+    write_first_marker(&founder.control).await;
+    let earlier = MemoryDisk::new();
+    let pairs = disk.durable().into_iter().map(|(key, value)| Op::put(key, value));
+    earlier.open().write(pairs.collect()).unwrap();
+    earlier.open().flush().await.unwrap();
+
+    let mut others = Vec::new();
+    for id in [NodeId(2), NodeId(3)] {
+        others.push(boot(id, &MemoryDisk::new(), 1).await);
+        founder.control.add_voter(id, "", &BTreeSet::new()).await.unwrap();
+    }
+    founder.control.submit(marker(2)).await.unwrap();
+    network.leave(first.0);
+    founder.kill(&disk, 0);
+
+    let founder = boot(first, &earlier, 2).await;
+    assert!(founder.control.submit(add_key(0)).await.is_err(), "it has led alone");
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    founder.control.submit_to_leader(add_key(1)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(founder.control.voters().len(), 3);
+    assert_eq!(founder.control.state(), others[0].control.state());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_member_leads_at_once_unless_it_was_set_back_and_then_after_a_wait() {
+    let (disk, node) = (MemoryDisk::new(), NodeId(1));
+    let member = start(&disk, node, Settings::single(node)).await.unwrap();
+    write_first_marker(&member.control).await;
+    member.kill(&disk, 0);
+
+    for (stored_marker, is_current) in [(1, true), (2, false)] {
+        let settings = Settings {
+            stored_marker,
+            ..Settings::single(node)
+        };
+        let member = start(&disk, node, settings).await.unwrap();
+        assert_eq!(member.control.is_leader(), is_current);
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        member.control.submit(add_key(stored_marker)).await.unwrap();
+        member.kill(&disk, 0);
+    }
 }

@@ -23,8 +23,8 @@ use headwater_node::settings::{LossLimits, Tuning};
 use headwater_peers::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
 use headwater_protocol::internal::STRANGERS;
 use headwater_store::backend::open::{OpenedStores, StoreUris};
-use headwater_store::objects::StoreError;
-use headwater_store::ownership;
+use headwater_store::objects::{Objects, StoreError};
+use headwater_store::{markers, ownership};
 
 use crate::Api;
 use crate::kit_watch::Asker;
@@ -32,6 +32,8 @@ use crate::server::Server;
 
 /// How long a command may take at the leader before its outcome is unknown.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a start waits for the listing of the markers. A store that hangs must not keep the node from voting.
+const MARKERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a daemon runs on.
 pub struct Environment {
@@ -100,7 +102,8 @@ impl Daemon {
 
 /// Starts a daemon. `complete` adds to the translated settings what only the caller has, such as the master keys.
 ///
-/// The only node of a cluster serves requests when this returns. One of several does so as soon as there is a leader.
+/// The only node of a cluster serves requests when this returns, unless its disk was set back. Any other does so as soon as there
+/// is a leader.
 pub async fn start(
     env: Environment,
     settings: &Settings,
@@ -118,6 +121,7 @@ pub async fn start(
     if let Some(entries) = options.log_entries {
         (raft.entries_between_images, raft.entries_kept) = entries;
     }
+    raft.stored_marker = newest_marker(env.stores.objects.as_ref(), &identity.cluster).await;
     let control = Control::start(&env.host, env.disk, node, raft)
         .await
         .map_err(StartError::Control)?;
@@ -186,6 +190,15 @@ pub async fn start(
         control,
         tree: node.run(duties),
     })
+}
+
+/// The number of the cluster's newest marker in the store; 0 if there is none, or if the store does not answer in time.
+async fn newest_marker(objects: &dyn Objects, cluster: &str) -> u64 {
+    let Ok(Ok(listed)) = tokio::time::timeout(MARKERS_TIMEOUT, markers::list(objects)).await else {
+        return 0;
+    };
+    let own = listed.iter().filter(|marker| marker.cluster == cluster);
+    own.map(|marker| marker.number).max().unwrap_or_default()
 }
 
 /// Finds out which node this is, or makes it one, and checks that the stores belong to its cluster.

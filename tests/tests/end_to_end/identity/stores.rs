@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::verification::{position, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, TestEnvironment};
+use headwater_tests::{Headwater, ReplicaSet, TestEnvironment, until};
 use serde_json::Value;
 
 use super::{until_alert, until_protected};
@@ -68,6 +68,9 @@ async fn a_daemon_that_was_set_back_deletes_nothing_and_a_recovery_has_both_hist
     headwater.daemon()?.kill()?;
     put_back(&earlier, &headwater.node_folder())?;
     headwater.start_daemon().await?;
+    // It first waits for daemons that may have joined since.
+    let leads = || async { Ok((headwater.run(["status"]).await?.code != 75).then_some(())) };
+    until("that the daemon leads", leads).await?;
     until_received(&headwater, &source).await?;
     let groom = headwater.run(["groom", "run", "default"]).await?;
     is_restored(
