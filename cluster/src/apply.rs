@@ -159,7 +159,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             uses,
         } => restores::create(state, *token, set, request_json, *created_ms, uses, None),
         Command::UpdateRestore { id, epoch, progress } => restores::update(state, *id, *epoch, progress),
-        Command::SaveCursorPiece { id, epoch, piece } => restores::save_cursor_piece(state, *id, *epoch, piece),
+        Command::SaveTextPiece { id, epoch, piece } => restores::save_text_piece(state, *id, *epoch, piece),
         Command::AddKey { id, key } => keys::add(state, id, key),
         Command::RemoveKey { id } => keys::remove(state, id),
         Command::SupplyKey(supplied) => keys::supply(state, supplied),

@@ -31,7 +31,7 @@ use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ImageRef;
 pub use crate::records::response::{RejectionKind, Response};
-pub use crate::records::restores::{CursorPiece, PinnedImage, RestoreProgress, VerifiedRestore};
+pub use crate::records::restores::{PinnedImage, RestoreProgress, TextPiece, VerifiedRestore};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
@@ -691,6 +691,6 @@ pub enum Command {
     RecordDrill { name: DeploymentName, event: DrillEvent },
     /// Records that the store has this revision of the data key of a directory.
     FinishRotation { directory: DeploymentName, revision: u64 },
-    /// Adds a piece that the next cursor of a restore will name.
-    SaveCursorPiece { id: u64, epoch: Epoch, piece: CursorPiece },
+    /// Adds a piece of the rules of a restore, or one that its next cursor will name.
+    SaveTextPiece { id: u64, epoch: Epoch, piece: TextPiece },
 }

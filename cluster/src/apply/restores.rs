@@ -14,7 +14,7 @@ use crate::plan::retention;
 use crate::records::followers::Following;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::{
-    CursorPiece, PinnedImage, Restore, RestoreProgress, RestoreState, VerifiedRestore, shorten_all,
+    PinnedImage, Restore, RestoreProgress, RestoreState, TextPiece, VerifiedRestore, shorten_all,
 };
 use crate::state::State;
 use crate::text::shorten;
@@ -69,7 +69,7 @@ pub(crate) fn create(
         ended_ms: None,
         created_ms,
         cursor_json: String::new(),
-        cursor_pieces: BTreeMap::new(),
+        text_pieces: BTreeMap::new(),
         read_back_json: None,
         following: following.cloned(),
         uses: uses
@@ -175,7 +175,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
         return Err(Response::refused(RejectionKind::Limit, message));
     }
     // A report that has arrived late may name pieces that a newer cursor has replaced.
-    if CursorPiece::names_in(&progress.cursor_json).any(|name| !restore.cursor_pieces.contains_key(name)) {
+    if TextPiece::names_in(&progress.cursor_json).any(|name| !restore.text_pieces.contains_key(name)) {
         let message = format!("restore {id} lacks a piece of that cursor");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
@@ -211,8 +211,8 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     Ok(Response::Done)
 }
 
-/// Adds a piece of the next cursor. The report that names all its pieces then replaces the cursor at once.
-pub(crate) fn save_cursor_piece(state: &mut State, id: u64, epoch: Epoch, piece: &CursorPiece) -> Answer {
+/// Adds a piece of the rules or of the next cursor. The report that names all pieces of a cursor then replaces it at once.
+pub(crate) fn save_text_piece(state: &mut State, id: u64, epoch: Epoch, piece: &TextPiece) -> Answer {
     let restore = find(state, id)?;
     if restore.state != RestoreState::Running {
         return Err(already_ended(id));
@@ -220,21 +220,16 @@ pub(crate) fn save_cursor_piece(state: &mut State, id: u64, epoch: Epoch, piece:
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
 
-    let all = state.restores.values().flat_map(|restore| &restore.cursor_pieces);
-    let bytes: usize = all
-        .chain([(&piece.name, &piece.text)])
-        .map(|(name, text)| name.len() + text.len())
-        .sum();
-    if bytes > limits::CURSOR_PIECES_MAX_BYTES {
+    if !state.has_room_for_pieces(std::slice::from_ref(piece)) {
         let message = format!(
-            "the cursors of all restores have at most {} bytes",
-            limits::CURSOR_PIECES_MAX_BYTES
+            "the cursors and rules of all restores have at most {} bytes",
+            limits::TEXT_PIECES_MAX_BYTES
         );
         return Err(Response::refused(RejectionKind::Limit, message));
     }
 
     find(state, id)?
-        .cursor_pieces
+        .text_pieces
         .insert(piece.name.clone(), piece.text.clone());
     Ok(Response::Done)
 }

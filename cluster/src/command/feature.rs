@@ -39,7 +39,7 @@ impl Command {
             Command::PlaceHold { hold, .. } if hold.extent.is_some() => Feature::LossExtents,
             Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
             Command::FinishRotation { .. } => Feature::PendingRotations,
-            Command::SaveCursorPiece { .. } => Feature::CursorPieces,
+            Command::SaveTextPiece { .. } => Feature::TextPieces,
             Command::RecordDrill { .. } => Feature::Drills,
             Command::Follow(_) => Feature::Followers,
             _ => Feature::Format2,

@@ -93,9 +93,9 @@ pub struct Restore {
     pub ended_ms: Option<i64>,
     /// Where to continue after a crash, for the node that carries the restore out.
     pub cursor_json: String,
-    /// The texts of a cursor that is too long for one command, by their names. From level 6 on.
+    /// The pieces of a cursor or of rules that are too long for one command, by their names. From level 6 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub cursor_pieces: BTreeMap<String, String>,
+    pub text_pieces: BTreeMap<String, String>,
     /// The images with which it begins. They and the oplog after them are kept while the restore runs.
     pub uses: BTreeMap<ReplicaSetId, ImageRef>,
     /// What it found when it read its target back, for users. From level 5 on.
@@ -106,31 +106,40 @@ pub struct Restore {
     pub following: Option<Following>,
 }
 
-/// A part of the text of a long cursor. Its name is a hash, so a piece that has not changed is not sent again.
+/// A part of a long cursor or of long rules. The name of a cursor's piece is a hash, so one that has not changed is not sent again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CursorPiece {
+pub struct TextPiece {
     /// Its name.
     pub name: String,
     /// Its text.
     pub text: String,
 }
 
-impl CursorPiece {
+impl TextPiece {
     /// How a `cursor_json` begins that only names its pieces.
     const LIST: &str = "in pieces:";
     /// How the name of a piece begins that has a part of long rules, which a full store has rejected. It stays while the restore runs
     /// or has a cursor.
     pub const OF_RULES: &str = "rules:";
 
+    /// Cuts a text into parts of at most `room` bytes, which must be enough for any character.
+    pub fn cut(mut rest: &str, room: usize) -> impl Iterator<Item = &str> {
+        std::iter::from_fn(move || {
+            let part;
+            (part, rest) = rest.split_at(rest.floor_char_boundary(room));
+            (!part.is_empty()).then_some(part)
+        })
+    }
+
     /// The `cursor_json` of a cursor that consists of these pieces.
-    pub fn list(pieces: &[CursorPiece]) -> String {
+    pub fn list(pieces: &[TextPiece]) -> String {
         let names = Vec::from_iter(pieces.iter().map(|piece| piece.name.as_str()));
-        format!("{}{}", CursorPiece::LIST, names.join(","))
+        format!("{}{}", TextPiece::LIST, names.join(","))
     }
 
     /// The names in such a list, in their order; none for any other cursor.
     pub fn names_in(cursor_json: &str) -> impl Iterator<Item = &str> {
-        let list = cursor_json.strip_prefix(CursorPiece::LIST);
+        let list = cursor_json.strip_prefix(TextPiece::LIST);
         list.into_iter().flat_map(|list| list.split(','))
     }
 }
@@ -162,10 +171,10 @@ impl Restore {
     /// Replaces the cursor, and forgets the pieces that the new one does not name. While it stays, those of the next may arrive.
     pub(crate) fn set_cursor(&mut self, cursor_json: &str) {
         if cursor_json != self.cursor_json || self.state != RestoreState::Running {
-            let named = BTreeSet::from_iter(CursorPiece::names_in(cursor_json));
+            let named = BTreeSet::from_iter(TextPiece::names_in(cursor_json));
             let needs_rules = self.state == RestoreState::Running || !cursor_json.is_empty();
-            self.cursor_pieces.retain(|name, _| {
-                named.contains(name.as_str()) || needs_rules && name.starts_with(CursorPiece::OF_RULES)
+            self.text_pieces.retain(|name, _| {
+                named.contains(name.as_str()) || needs_rules && name.starts_with(TextPiece::OF_RULES)
             });
             cursor_json.clone_into(&mut self.cursor_json);
         }

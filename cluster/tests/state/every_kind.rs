@@ -367,7 +367,7 @@ fn name(command: &Command) -> &'static str {
         Command::Follow(_) => NAMES[80],
         Command::RecordDrill { .. } => NAMES[81],
         Command::FinishRotation { .. } => NAMES[82],
-        Command::SaveCursorPiece { .. } => NAMES[83],
+        Command::SaveTextPiece { .. } => NAMES[83],
     }
 }
 
@@ -455,5 +455,5 @@ pub const NAMES: [&str; 84] = [
     "Follow",
     "RecordDrill",
     "FinishRotation",
-    "SaveCursorPiece",
+    "SaveTextPiece",
 ];

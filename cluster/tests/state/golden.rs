@@ -33,7 +33,7 @@ const SINCE_0_2_0: [&str; 28] = [
     "ReleaseHold",
     "ResumeRestore",
     "RewordAlert",
-    "SaveCursorPiece",
+    "SaveTextPiece",
     "SetFilter",
     "SetHeadStop",
     "SetSource",

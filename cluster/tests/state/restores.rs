@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_cluster::command::CursorPiece;
+use headwater_cluster::command::TextPiece;
 use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Level, NodeId, RejectionKind, Response, RestoreState, State, apply};
 use headwater_model::{Epoch, limits};
@@ -236,15 +236,15 @@ fn a_verdict_comes_from_the_owner_or_once_after_the_end_and_outlasts_its_restore
     assert_eq!((last.id, last.is_equal), (1, false));
 }
 
-fn named(name: &str) -> CursorPiece {
-    CursorPiece {
+fn named(name: &str) -> TextPiece {
+    TextPiece {
         name: name.to_owned(),
         text: format!("the text of {name}"),
     }
 }
 
 pub fn piece(name: &str) -> Command {
-    Command::SaveCursorPiece {
+    Command::SaveTextPiece {
         id: 1,
         epoch: Epoch(1),
         piece: named(name),
@@ -256,11 +256,11 @@ fn a_cursor_in_pieces_is_replaced_at_once_and_goes_with_its_restore() {
     let report = |names: &[&str], restore_state| {
         let mut command = progress(1, restore_state);
         if let Command::UpdateRestore { progress, .. } = &mut command {
-            progress.cursor_json = CursorPiece::list(&Vec::from_iter(names.iter().copied().map(named)));
+            progress.cursor_json = TextPiece::list(&Vec::from_iter(names.iter().copied().map(named)));
         }
         command
     };
-    let kept = |state: &State| Vec::from_iter(state.restores[&1].cursor_pieces.keys().cloned());
+    let kept = |state: &State| Vec::from_iter(state.restores[&1].text_pieces.keys().cloned());
     let mut state = routine();
     state.level = Level::OWN;
     for command in [

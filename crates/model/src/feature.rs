@@ -159,8 +159,9 @@ features! {
         CreatedKeyInFile: "A file that gets a key from `access create` revokes the key that it had.",
         PendingRotations: "The control state records the rotations that have not reached the store.",
         DamageByIncarnation: "Beyond the limit of single records, lost oplog is recorded for each incarnation.",
-        CursorPieces: "The control state keeps a long cursor of a restore, in pieces.",
+        TextPieces: "The control state keeps a long cursor or long rules of a restore, in pieces.",
         EarlyExpiryChoices: "A snapshot of a sharded cluster can be kept or given a date before it is complete.",
+        RecordedDecisions: "An undo that has nothing to write records that it has settled its selection.",
     }
 }
 

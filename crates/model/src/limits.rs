@@ -558,8 +558,8 @@ pub const MASK_SECRET_MIN_BYTES: usize = 16;
 pub const CURSOR_IN_STATE_BYTES: Threshold = Threshold::new("CURSOR_IN_STATE_BYTES", RESTORE_TEXT_MAX_BYTES, 64);
 /// How many accounts one command of a restore looks up or inserts, which bounds its size.
 pub const ACCOUNTS_PER_COMMAND: Threshold = Threshold::new("ACCOUNTS_PER_COMMAND", 1000, 2);
-/// The pieces of all cursors: a quarter of [`CONTROL_STATE_MAX_BYTES`], and enough for about 200 000 collections.
-pub const CURSOR_PIECES_MAX_BYTES: usize = 64 * MIB;
+/// The pieces of all cursors and rules: a quarter of [`CONTROL_STATE_MAX_BYTES`], and enough for about 200 000 collections.
+pub const TEXT_PIECES_MAX_BYTES: usize = 64 * MIB;
 /// Failed restores that are kept with their cursor.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.

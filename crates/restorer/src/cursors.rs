@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_cluster::command::CursorPiece;
+use headwater_cluster::command::TextPiece;
 use headwater_cluster::{Command, Restore};
 use headwater_model::{Feature, limits};
 use headwater_node::submit::submit;
@@ -32,16 +32,13 @@ fn key(set: &ReplicaSetContext, restore: u64, version: &str) -> String {
 }
 
 /// Cuts the text of a cursor. The names of the collections decide where, so the progress of one changes one piece.
-fn pieces(text: &str, room: usize) -> Vec<CursorPiece> {
+fn pieces(text: &str, room: usize) -> Vec<TextPiece> {
     let mut texts = vec![String::new()];
     for entry in text.split_inclusive("},") {
         let name = entry.split_once("\":").map_or(entry, |(name, _)| name);
         let mut begins_piece = blake3::hash(name.as_bytes()).as_bytes()[0].is_multiple_of(COLLECTIONS_PER_PIECE);
 
-        let mut rest = entry;
-        while !rest.is_empty() {
-            let part;
-            (part, rest) = rest.split_at(rest.floor_char_boundary(room));
+        for part in TextPiece::cut(entry, room) {
             match texts.last_mut() {
                 Some(last) if last.is_empty() || !begins_piece && last.len() + part.len() <= room => {
                     last.push_str(part)
@@ -52,7 +49,7 @@ fn pieces(text: &str, room: usize) -> Vec<CursorPiece> {
         }
     }
 
-    let named = |text: String| CursorPiece {
+    let named = |text: String| TextPiece {
         name: blake3::hash(text.as_bytes()).to_hex()[..NAME_DIGITS].to_owned(),
         text,
     };
@@ -62,26 +59,20 @@ fn pieces(text: &str, room: usize) -> Vec<CursorPiece> {
 /// Commits the pieces that the control state lacks, and returns their list; `None` if it has no room for them.
 async fn keep_in_pieces(set: &ReplicaSetContext, id: u64, text: &str) -> Result<Option<String>, RequestError> {
     let pieces = pieces(text, limits::CURSOR_IN_STATE_BYTES.get().max(PIECE_ROOM_MIN));
-    let list = CursorPiece::list(&pieces);
+    let list = TextPiece::list(&pieces);
     let (state, record) = set.record()?;
-    let saved = state.restores.get(&id).map(|restore| &restore.cursor_pieces);
-    let is_saved = |piece: &CursorPiece| saved.is_some_and(|saved| saved.contains_key(&piece.name));
+    let saved = state.restores.get(&id).map(|restore| &restore.text_pieces);
+    let is_saved = |piece: &TextPiece| saved.is_some_and(|saved| saved.contains_key(&piece.name));
     let new = Vec::from_iter(pieces.into_iter().filter(|piece| !is_saved(piece)));
 
-    let all_saved = state
-        .restores
-        .values()
-        .flat_map(|restore| restore.cursor_pieces.values());
-    let all = all_saved.chain(new.iter().map(|piece| &piece.text));
-    let bytes: usize = all.map(|text| NAME_DIGITS + text.len()).sum();
-    let fits = list.len() <= limits::RESTORE_TEXT_MAX_BYTES && bytes <= limits::CURSOR_PIECES_MAX_BYTES;
-    if !fits || !state.has(Feature::CursorPieces) {
+    let fits = list.len() <= limits::RESTORE_TEXT_MAX_BYTES && state.has_room_for_pieces(&new);
+    if !fits || !state.has(Feature::TextPieces) {
         return Ok(None);
     }
 
     let epoch = record.epoch;
     for piece in new {
-        submit(&set.ctx.control, Command::SaveCursorPiece { id, epoch, piece }).await?;
+        submit(&set.ctx.control, Command::SaveTextPiece { id, epoch, piece }).await?;
     }
     Ok(Some(list))
 }
@@ -112,7 +103,7 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
 
 /// Reads the cursor of a restore; the empty one if there is none.
 pub async fn read(set: &ReplicaSetContext, restore: u64, record: &Restore) -> Result<Cursor, RequestError> {
-    let pieces = CursorPiece::names_in(&record.cursor_json).filter_map(|name| record.cursor_pieces.get(name));
+    let pieces = TextPiece::names_in(&record.cursor_json).filter_map(|name| record.text_pieces.get(name));
     let joined = String::from_iter(pieces.map(String::as_str));
     let recorded = if joined.is_empty() {
         &record.cursor_json
@@ -178,7 +169,7 @@ mod tests {
         let before = pieces(&text, room);
         assert_eq!(String::from_iter(before.iter().map(|piece| piece.text.as_str())), text);
         assert!(before.iter().all(|piece| piece.text.len() <= room));
-        assert!(CursorPiece::list(&before).len() < room / 3);
+        assert!(TextPiece::list(&before).len() < room / 3);
 
         cursor.set(&name(777), writing(123_456_789, 26));
         let after = pieces(&serde_json::to_string(&cursor).unwrap(), room);

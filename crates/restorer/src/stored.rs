@@ -200,7 +200,7 @@ mod tests {
                 created_ms: 0,
                 ended_ms: None,
                 cursor_json: String::new(),
-                cursor_pieces: BTreeMap::new(),
+                text_pieces: BTreeMap::new(),
                 uses: BTreeMap::new(),
                 read_back_json: None,
                 following: None,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_cluster::command::CursorPiece;
+use headwater_cluster::command::TextPiece;
 use headwater_cluster::{Command, Restore, RestoreState, State};
 use headwater_model::{Feature, ReplicaSetId, limits};
 use headwater_node::context::NodeContext;
@@ -62,7 +62,7 @@ pub(crate) async fn move_out(
     ctx: &NodeContext,
     stored: &mut StoredRequest,
     is_follower: bool,
-) -> Result<Vec<CursorPiece>, RequestError> {
+) -> Result<Vec<TextPiece>, RequestError> {
     let Some(mut rules) = stored.request.rules.take_if(|rules| !rules.fit_into_record()) else {
         return Ok(Vec::new());
     };
@@ -79,7 +79,7 @@ pub(crate) async fn move_out(
             stored.rules_object = Some(name);
             Ok(Vec::new())
         }
-        Err(StoreError::Full(_)) if !is_follower && ctx.control.state().has(Feature::CursorPieces) => {
+        Err(StoreError::Full(_)) if !is_follower && ctx.control.state().has(Feature::TextPieces) => {
             let pieces = pieces(&String::from_utf8_lossy(&encoded));
             stored.rules_pieces = Some(pieces.len());
             Ok(pieces)
@@ -89,20 +89,15 @@ pub(crate) async fn move_out(
 }
 
 fn piece_name(number: usize) -> String {
-    format!("{}{number}", CursorPiece::OF_RULES)
+    format!("{}{number}", TextPiece::OF_RULES)
 }
 
-fn pieces(mut rest: &str) -> Vec<CursorPiece> {
-    let mut pieces = Vec::new();
-    while !rest.is_empty() {
-        let text;
-        (text, rest) = rest.split_at(rest.floor_char_boundary(limits::RESTORE_TEXT_MAX_BYTES));
-        pieces.push(CursorPiece {
-            name: piece_name(pieces.len()),
-            text: text.to_owned(),
-        });
-    }
-    pieces
+fn pieces(text: &str) -> Vec<TextPiece> {
+    let parts = TextPiece::cut(text, limits::RESTORE_TEXT_MAX_BYTES).enumerate();
+    Vec::from_iter(parts.map(|(number, part)| TextPiece {
+        name: piece_name(number),
+        text: part.to_owned(),
+    }))
 }
 
 /// Adds the pieces of its rules to a restore that has just been recorded.
@@ -110,11 +105,11 @@ pub(crate) async fn commit_pieces(
     ctx: &NodeContext,
     id: u64,
     set: &ReplicaSetId,
-    pieces: Vec<CursorPiece>,
+    pieces: Vec<TextPiece>,
 ) -> Result<(), RequestError> {
     for piece in pieces {
         let epoch = ctx.control.state().replica_sets.get(set).ok_or_else(|| lost(id))?.epoch;
-        submit(&ctx.control, Command::SaveCursorPiece { id, epoch, piece }).await?;
+        submit(&ctx.control, Command::SaveTextPiece { id, epoch, piece }).await?;
     }
     Ok(())
 }
@@ -135,7 +130,7 @@ async fn read_pieces(ctx: &NodeContext, id: u64, count: usize) -> Result<Bytes, 
                 .restores
                 .get(&id)
                 .filter(|restore| restore.state == RestoreState::Running);
-            running.is_none_or(|restore| restore.cursor_pieces.contains_key(&name))
+            running.is_none_or(|restore| restore.text_pieces.contains_key(&name))
         };
         drop(tokio::time::timeout(PIECE_PATIENCE, states.wait_for(is_settled)).await);
 
@@ -143,7 +138,7 @@ async fn read_pieces(ctx: &NodeContext, id: u64, count: usize) -> Result<Bytes, 
         let piece = state
             .restores
             .get(&id)
-            .and_then(|restore| restore.cursor_pieces.get(&name));
+            .and_then(|restore| restore.text_pieces.get(&name));
         joined.push_str(piece.ok_or_else(|| lost(id))?);
     }
     Ok(joined.into())
