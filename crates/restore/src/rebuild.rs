@@ -31,7 +31,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
 
-use crate::load::ErrorClass;
 use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::server_settings::{PARAMETERS, copy_parameters};
@@ -167,11 +166,9 @@ fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadErr
     if shard == CONFIG_SHARD {
         return Ok(&new.config);
     }
-    new.shards.get(shard).ok_or_else(|| LoadError::Refused {
-        class: ErrorClass::Content,
-        what: format!("shard {shard}"),
-        detail: "no target is specified for it".to_owned(),
-    })
+    new.shards
+        .get(shard)
+        .ok_or_else(|| LoadError::of_content(format!("shard {shard}"), "no target is specified for it".to_owned()))
 }
 
 /// The members of the new cluster, as they describe themselves.
@@ -281,11 +278,7 @@ pub(crate) fn identity(shard: &str, cluster_id: &bson::Bson, config: &str) -> Do
 /// Checks that all members have one feature compatibility version, that every shard has its identity, and that the config
 /// servers know all shards. The UUIDs of the rows and of the shards' collections come from one catalog.
 async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
-    let refused = |what: String, found: &Document| LoadError::Refused {
-        class: ErrorClass::Content,
-        what,
-        detail: format!("it says {found}"),
-    };
+    let refused = |what: String, found: &Document| LoadError::of_content(what, format!("it says {found}"));
 
     for target in [&new.config].into_iter().chain(new.shards.values()) {
         let fcv = target.about().await?.fcv;

@@ -6,7 +6,6 @@ use futures::future::join_all;
 use headwater_model::Namespace;
 
 use super::NewCluster;
-use crate::load::ErrorClass;
 use crate::load::documents::duplicates;
 use crate::load::target::{code, error_code, majority};
 use crate::load::{LoadError, Target};
@@ -34,11 +33,8 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
     let command = doc! { "update": "clusterParameters", "updates": [update], "writeConcern": majority() };
     for target in new.shards.values().chain([&new.config]) {
         let reply = target.run("config", &command).await?;
-        duplicates(&reply, false).map_err(|detail| LoadError::Refused {
-            class: ErrorClass::Content,
-            what: format!("the cluster parameter {CARDINALITY}"),
-            detail,
-        })?;
+        duplicates(&reply, false)
+            .map_err(|detail| LoadError::of_content(format!("the cluster parameter {CARDINALITY}"), detail))?;
     }
     Ok(())
 }

@@ -16,7 +16,6 @@ use headwater_point::source::{Row, Rows, Source, SourceError, rows_by_name};
 use parking_lot::Mutex;
 
 use super::Members;
-use crate::load::ErrorClass;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN};
@@ -115,11 +114,7 @@ impl Rows for TableRows<'_> {
 }
 
 async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadError> {
-    let refused = |detail| LoadError::Refused {
-        class: ErrorClass::Content,
-        what: format!("documents of {namespace}"),
-        detail,
-    };
+    let refused = |detail| LoadError::of_content(format!("documents of {namespace}"), detail);
     let command = batch::insert(&DataCollection::ordinary(namespace.clone()), documents)
         .map_err(|error| refused(error.to_string()))?;
     let sent = to.run_raw(&namespace.db, &command).await;
