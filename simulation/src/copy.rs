@@ -279,7 +279,11 @@ fn is_on_its_way(loss: &str, found: &StoreContents) -> bool {
     );
 
     let mut unlisted = found.sets.keys().filter(|set| !listed.contains(set));
-    loss.contains("had begun incarnation") || unlisted.any(|set| loss.starts_with(&format!("the oplog of {set} ")))
+    // The copy has no oplog yet, or only the image of a snapshot that it has given up, from before its oplog.
+    let is_about = |set: &ReplicaSetId| {
+        loss.starts_with(&format!("the oplog of {set} ")) || loss.starts_with(&format!("no image of {set} "))
+    };
+    loss.contains("had begun incarnation") || unlisted.any(is_about)
 }
 
 /// Serves a store as a command with `--store` does. Fails if a recovery from it would lose anything.
