@@ -17,7 +17,7 @@ const RATE: u32 = 20;
 const SEED: u64 = 1;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a quarter of an hour on two cores"]
+#[ignore = "takes twenty minutes on two cores"]
 async fn the_installation_of_the_guide_advances_under_faults_and_stays_bounded() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let sources = Sources::start(&env).await?;
