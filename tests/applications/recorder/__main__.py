@@ -15,7 +15,9 @@ def record(app: Application, load: Load, stem: Path) -> list[str]:
     """Returns the scenarios that failed. One of them does not cost the others their hour of traffic."""
     scenarios = [found for found in vars(type(app)).values() if isinstance(found, Scenario) and found.load == load]
     recording = Recording(app)
-    app.traffic.start(app.actions(), app.rates[load] * app.speed**0.5)
+    haste = app.speed**0.5
+    jobs = {job: seconds / haste for job, seconds in app.jobs().items()}
+    app.traffic.start(app.actions(), app.rates[load] * haste, jobs)
 
     failed = []
     minute = 0.0

@@ -17,12 +17,13 @@ from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 
 from bson import Timestamp
+from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 from pymongo.database import Database
 
-from .oplog import Document, Oplog
+from .oplog import Document, Oplog, collections_of
 from .scenario import Load
-from .traffic import Actions, Traffic
+from .traffic import Actions, Jobs, Traffic
 
 Item = TypeVar("Item")
 LOOPBACK = "127.0.0.1"
@@ -53,8 +54,8 @@ class Application(ABC):
         self.db = self.connect()
         self.traffic = Traffic(self.clients)
         self.speed = speed
-        # The oplog positions before and after each step of the current accident.
-        self.mistakes: list[tuple[Timestamp, Timestamp]] = []
+        # The oplog positions before and after each step of an accident.
+        self._steps: list[tuple[Timestamp, Timestamp]] = []
 
         with socket.create_server((LOOPBACK, 0)) as free:
             self.port = free.getsockname()[1]
@@ -71,6 +72,10 @@ class Application(ABC):
     def actions(self) -> Actions:
         """The ordinary work. It keeps its state in the database only, because that is set back."""
 
+    def jobs(self) -> Jobs:
+        """The ordinary work that runs by the clock."""
+        return {}
+
     @contextmanager
     def mistake(self) -> Iterator[None]:
         """One step of an accident. No user's request runs meanwhile, so its writes are known exactly."""
@@ -78,7 +83,16 @@ class Application(ABC):
         with self.traffic.held():
             before = oplog.position()
             yield
-            self.mistakes.append((before, oplog.position()))
+            self._steps.append((before, oplog.position()))
+
+    def mistaken(self, entries: list[RawBSONDocument]) -> set[Timestamp]:
+        """The positions of those entries of a branch that `mistake` wrote."""
+        return {
+            entry["ts"]
+            for entry in entries
+            if any(before < entry["ts"] <= after for before, after in self._steps)
+            and not collections_of(entry) <= self.background
+        }
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds / self.speed)

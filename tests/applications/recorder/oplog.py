@@ -41,6 +41,10 @@ def operations(entry: RawBSONDocument) -> Iterator[tuple[str, Document]]:
             yield operation["ns"].split(".", 1)[1], operation
 
 
+def collections_of(entry: RawBSONDocument) -> set[str]:
+    return {collection for collection, _ in operations(entry)}
+
+
 def replayed(before: Documents, entries: Iterable[RawBSONDocument]) -> Documents:
     documents = dict(before)
     for entry in entries:

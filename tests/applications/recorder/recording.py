@@ -9,7 +9,7 @@ from bson.raw_bson import RawBSONDocument
 
 from . import snapshot
 from .application import Application
-from .oplog import Document, Documents, Oplog, operations, replayed
+from .oplog import Document, Documents, Oplog, collections_of, replayed
 from .scenario import Scenario
 
 
@@ -28,16 +28,21 @@ class Recording:
         app.install()
         self._installed_at = int(time.time()) + 1
         time.sleep(2)
+        self._unbroken_since = time.time()
 
     def branch(self, scenario: Scenario) -> None:
         app = self._app
+        if scenario.backup is not None:
+            # A young backup must not begin in the pause that an earlier branch left.
+            app.sleep(max(0, self._unbroken_since + scenario.backup + 2 - time.time()))
+
         with app.suspended():
             fork = snapshot.take(app.db)
         ordinary = self._oplog.between(self._trunk_position, fork.position)
         self._trunk += self._append(ordinary)
         self._trunk_documents = replayed(self._trunk_documents, ordinary)
 
-        app.mistakes.clear()
+        young = {} if scenario.backup is None else {"installed_at": int(time.time()) - scenario.backup}
         try:
             scenario.play(app)
             if scenario.stop:
@@ -49,6 +54,7 @@ class Recording:
                 searched_at = int(time.time()) + 1
                 self._trunk_position = snapshot.set_back(app.db, end, fork)
             app.traffic.running.set()
+            self._unbroken_since = time.time()
 
         entries = self._oplog.between(fork.position, end.position)
         if replayed(self._trunk_documents, entries) != end.documents:
@@ -63,6 +69,7 @@ class Recording:
                 "traffic": scenario.load,
                 "stopped": scenario.stop,
                 "seconds": searched_at - self._entries[0]["ts"].time,
+                **young,
                 "searched_at": searched_at,
                 "entries": _ranges(self._trunk + branch),
                 **self._labels(scenario, branch),
@@ -71,7 +78,7 @@ class Recording:
 
     def save(self, stem: Path) -> None:
         oplog = b"".join(entry.raw for entry in self._entries)
-        subprocess.run(["zstd", "-15", "--quiet", "--force", "-o", f"{stem}.bson.zst"], input=oplog, check=True)
+        subprocess.run(["zstd", "-19", "--quiet", "--force", "-o", f"{stem}.bson.zst"], input=oplog, check=True)
 
         head = {
             "application": self._app.title,
@@ -92,18 +99,19 @@ class Recording:
         if scenario.damages & self._app.background:
             raise RuntimeError("the accident shares a collection with background work, so it cannot be labelled")
 
+        mistaken = self._app.mistaken([self._entries[index] for index in branch])
         accident = []
         incidental = []
         damaged: set[str] = set()
         for index in branch:
             entry = self._entries[index]
-            if not any(before < entry["ts"] <= after for before, after in self._app.mistakes):
+            if entry["ts"] not in mistaken:
                 continue
 
-            collections = {collection for collection, _ in operations(entry)}
+            collections = collections_of(entry)
             if collections <= self._app.incidental - scenario.damages:
                 incidental.append(index)
-            elif not collections <= self._app.background:
+            else:
                 accident.append(index)
                 damaged |= collections
 

@@ -22,16 +22,20 @@ class Scenario:
     damages: frozenset[str] = frozenset()
     # Whether the users' requests end with it.
     stop: bool = False
+    # The seconds by which the backup begins before it; without them, it begins after the installation.
+    backup: int | None = None
 
 
 def accident(
-    *damages: str, minute: float, wait: float, stop: bool = False, load: Load = "light"
+    *damages: str, minute: float, wait: float, stop: bool = False, load: Load = "light", backup: int | None = None
 ) -> Callable[[Play], Scenario]:
-    return lambda play: Scenario(play, "accident", minute, load, wait, frozenset(damages), stop)
+    return lambda play: Scenario(play, "accident", minute, load, wait, frozenset(damages), stop, backup)
 
 
-def quiet(*, minute: float, wait: float = 0, stop: bool = False, load: Load = "light") -> Callable[[Play], Scenario]:
-    return lambda play: Scenario(play, "quiet", minute, load, wait, stop=stop)
+def quiet(
+    *, minute: float, wait: float = 0, stop: bool = False, load: Load = "light", backup: int | None = None
+) -> Callable[[Play], Scenario]:
+    return lambda play: Scenario(play, "quiet", minute, load, wait, stop=stop, backup=backup)
 
 
 def intended(*, minute: float, wait: float) -> Callable[[Play], Scenario]:

@@ -1,4 +1,4 @@
-"""The users' requests, which arrive at random times."""
+"""The users' requests, which arrive at random times, and the regular jobs."""
 
 import random
 import time
@@ -9,6 +9,8 @@ from threading import Event, Lock, Thread
 
 # Each action of a user, with its weight.
 Actions = dict[Callable[[], object], int]
+# Each regular job, with the seconds between its runs.
+Jobs = dict[Callable[[], object], float]
 
 
 class Traffic:
@@ -19,10 +21,13 @@ class Traffic:
         # Keeps busy clients from starving `held`.
         self._turnstile = Lock()
 
-    def start(self, actions: Actions, per_second: float) -> None:
+    def start(self, actions: Actions, per_second: float, jobs: Jobs) -> None:
         self.running.set()
         for client in self._clients:
             Thread(target=self._send, args=(client, actions, per_second / len(self._clients)), daemon=True).start()
+        for job, seconds in jobs.items():
+            self._clients.append(worker := Lock())
+            Thread(target=self._repeat, args=(worker, job, seconds), daemon=True).start()
 
     @contextmanager
     def held(self) -> Iterator[None]:
@@ -36,15 +41,22 @@ class Traffic:
         while self.running.wait():
             time.sleep(random.expovariate(per_second))
             [action] = random.choices(list(actions), list(actions.values()))
+            self._perform(client, action)
 
-            with self._turnstile:
-                client.acquire()
-            try:
-                if self.running.is_set():
-                    action()
-                    self.outcomes[action.__name__] += 1
-            except Exception as error:
-                # Users meet errors after an accident, and carry on.
-                self.outcomes[f"{action.__name__} failed: {error!r:.150}"] += 1
-            finally:
-                client.release()
+    def _repeat(self, worker: Lock, job: Callable[[], object], seconds: float) -> None:
+        while self.running.wait():
+            time.sleep(seconds - time.time() % seconds)
+            self._perform(worker, job)
+
+    def _perform(self, client: Lock, action: Callable[[], object]) -> None:
+        with self._turnstile:
+            client.acquire()
+        try:
+            if self.running.is_set():
+                action()
+                self.outcomes[action.__name__] += 1
+        except Exception as error:
+            # Users meet errors after an accident, and carry on.
+            self.outcomes[f"{action.__name__} failed: {error!r:.150}"] += 1
+        finally:
+            client.release()
