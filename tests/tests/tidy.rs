@@ -171,6 +171,21 @@ const FOLDERS: [(&str, Layers); 2] = [
     ),
 ];
 
+/// The modules of `past` from the ground up, a layer in each text. A module may name all those of lower layers.
+const LAYERS_OF_PAST: [&str; 11] = [
+    "errors hashing json lines meter renames stretches time",
+    "dataset dropped_databases",
+    "diff resumable replay",
+    "backup journal listing live query scan sessions user_data",
+    "kind source_diff versions",
+    "runs",
+    "activity writer",
+    "change_set rewind",
+    "incidents selector",
+    "rows undo",
+    "search",
+];
+
 /// Frameworks, and the only crates that may use them.
 const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("actix", &["actors"]),
@@ -237,24 +252,39 @@ fn folders_name_only_the_folders_below_them() -> Result<()> {
             let above = below.iter().filter(|name| !is_below(name));
             wrong.extend(above.map(|name| format!("{source}: the table has {name} above {folder}")));
         }
-        for (path, text) in files(&["rs"])? {
-            let Some(file) = path.strip_prefix(source).and_then(|file| file.strip_suffix(".rs")) else {
-                continue;
-            };
-            let module: Vec<&str> = file.split('/').collect();
-            if module == ["lib"] || module.contains(&"tests") {
-                continue;
-            }
-            let row = table.iter().find(|(folder, _)| *folder == module[0]);
-            let (folder, below) = row.with_context(|| format!("{path} is in no folder of the table"))?;
-            let named = named_at_the_root(&without_tests(&text), module.len());
-            let named = named
-                .iter()
-                .filter(|name| name != folder && !below.contains(&name.as_str()));
-            wrong.extend(named.map(|name| format!("{path} names crate::{name}")));
-        }
+        let below = |name: &str| Some(table.iter().find(|(folder, _)| *folder == name)?.1.to_vec());
+        wrong.extend(names_beyond(source, below)?);
     }
+
+    let below = |name: &str| {
+        let layers = LAYERS_OF_PAST.map(|layer| Vec::from_iter(layer.split(' ')));
+        let own = layers.iter().position(|layer| layer.contains(&name))?;
+        Some(layers[..own].concat())
+    };
+    wrong.extend(names_beyond("crates/past/src/", below)?);
     none(wrong)
+}
+
+/// What the files of a crate name beside their own folder, and those that `below` lists for it.
+fn names_beyond(source: &str, below: impl Fn(&str) -> Option<Vec<&'static str>>) -> Result<Vec<String>> {
+    let mut wrong = Vec::new();
+    for (path, text) in files(&["rs"])? {
+        let Some(file) = path.strip_prefix(source).and_then(|file| file.strip_suffix(".rs")) else {
+            continue;
+        };
+        let module: Vec<&str> = file.split('/').collect();
+        if module == ["lib"] || module.contains(&"tests") {
+            continue;
+        }
+
+        let below = below(module[0]).with_context(|| format!("{path} is in no folder of the table"))?;
+        let named = named_at_the_root(&without_tests(&text), module.len());
+        let named = named
+            .iter()
+            .filter(|name| *name != module[0] && !below.contains(&name.as_str()));
+        wrong.extend(named.map(|name| format!("{path} names crate::{name}")));
+    }
+    Ok(wrong)
 }
 
 #[test]

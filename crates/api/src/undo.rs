@@ -1,8 +1,8 @@
 //! Takes back selected changes at the source. An undo checks that the server is the source and that the backup has caught up,
 //! makes its plan, records the run in the audit log, and only then writes.
 //!
-//! A *run* is one execution that writes, as the audit log records it. No lock keeps two runs apart, so `run_undo` reads the
-//! recorded runs three times, and the order matters:
+//! A *run* is one execution that writes or decides, as the audit log records it. No lock keeps two runs apart, so `run_undo` reads
+//! the recorded runs three times, and the order matters:
 //!
 //! 1. Before the backup catches up. The plan sees all writes of the runs that have ended by then, so they are no *rivals*.
 //! 2. After that wait, so that the plan knows every run whose writes it may meet in the oplog.
@@ -150,7 +150,14 @@ impl Past {
         plan.view.server = Some(server);
         plan.check(&live, out).await?;
         plan.announce(out).await?;
-        if request.dry_run || !plan.has_work() {
+
+        let has_work = plan.view.has_work();
+        let is_recorded = if has_work {
+            !request.dry_run
+        } else {
+            (!request.dry_run || request.record_decision) && plan.is_new_decision(&intent)
+        };
+        if !is_recorded {
             return Ok(());
         }
 
@@ -183,8 +190,10 @@ impl Past {
         let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
         // Each call reads the runs anew, to see a rival that begins later.
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
-        plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
-            .await?;
+        if has_work {
+            plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
+                .await?;
+        }
 
         // Rejected writes do not fail an undo, which counts them among its conflicts.
         let has_failed = false;

@@ -136,7 +136,8 @@ impl Exit {
             Exit::Incomplete => (
                 "The restore is partial: the target rejected an index, view or option, --skip-damaged skipped lost \
                  documents, or shards share an _id. Everything else was restored. For an undo: the listed conflicts \
-                 or other damage of the incident remain. For a snapshot: it lacks collections that were not copied yet. \
+                 or other damage of the incident remain, or rows are undecided. For a snapshot: it lacks collections \
+                 that were not copied yet. \
                  For build-indexes: some indexes were not built. \
                  For `deployment add`: the source is a standalone server or an unsupported product.",
                 "The output lists what is missing and why. For a restore, `headwater restores show ID` lists it again.",

@@ -16,17 +16,17 @@ use headwater_protocol::past::Operation;
 
 pub(crate) use self::content::Content;
 use self::content::Replaced;
-pub(crate) use self::mark::{Cause, Mark, Millis, Span, distinct_documents, millis};
-use crate::change_set::{Writer, hash};
-use crate::check_memory;
+pub(crate) use self::mark::{Cause, Mark, Span, distinct_documents};
 use crate::dropped_databases::DroppedDatabase;
+use crate::errors::check_memory;
+use crate::hashing::hash;
 use crate::kind::{Kind, OTHER_FIELDS, WHOLE, Written};
 use crate::replay::{Actions, Detail, Event};
 use crate::runs::{RunId, Runs};
-use crate::selector::concerns_user_data;
+use crate::sessions::Writer;
+use crate::time::{Millis, millis};
+use crate::user_data::concerns_user_data;
 
-/// Changes further apart belong to different bursts. One statement on a busy server can stall for a few seconds.
-pub(crate) const PAUSE: Millis = 5000;
 /// Memory of a mark in a vector that has room to grow.
 const MARK_BYTES: usize = size_of::<Mark>() * 3 / 2;
 /// Memory of a kind or of a definition beside its marks.
@@ -86,10 +86,11 @@ pub(crate) struct Definition {
 pub(crate) enum Finding {
     /// It meets the filters of the search.
     Searched,
-    /// A TTL index deleted it, and neither the index nor the document's date had changed.
-    Expired,
-    /// A TTL index deleted it because the index or the document's date had changed.
-    Hastened,
+    /// A TTL index deleted it by the rule and the date that it has always had. It may have been written under a new rule, without
+    /// which it would still exist; then this has the position of that rule.
+    Expired(Option<Ts>),
+    /// A TTL index deleted it because the change at this position gave it a new rule or date.
+    Hastened(Ts),
 }
 
 /// The history in which changes are listed and judged.
@@ -106,6 +107,9 @@ pub(crate) struct Activity<'a> {
     series_by_kind: BTreeMap<Kind, usize>,
     /// The details of each change of a definition, by the index of its series and its position.
     definitions: BTreeMap<(usize, Ts), Definition>,
+    /// The first and the last change without which the deletions of a mark would not have expired, by the index of its series and
+    /// its first position.
+    expiry_causes: BTreeMap<(usize, Ts), [Ts; 2]>,
     /// The documents that were read. No mark may be added after them.
     contents: BTreeMap<MarkId, Vec<Content>>,
     /// The *cuts*: `since`, and the position at which each run was planned. No mark, burst or incident reaches across one.
@@ -133,6 +137,7 @@ impl<'a> Activity<'a> {
             actions: Actions::default(),
             series_by_kind: BTreeMap::new(),
             definitions: BTreeMap::new(),
+            expiry_causes: BTreeMap::new(),
             contents: BTreeMap::new(),
             cuts: cuts.into_iter().collect(),
             sizes: BTreeMap::new(),
@@ -332,7 +337,7 @@ impl<'a> Activity<'a> {
         let begun = marks.partition_point(|mark| mark.first <= at);
         let has_room = |mark: &Mark| match finding {
             Finding::Searched => mark.searched < mark.count,
-            Finding::Expired | Finding::Hastened => mark.expired + mark.hastened < mark.count,
+            Finding::Expired(_) | Finding::Hastened(_) => mark.expired + mark.hastened < mark.count,
         };
         // The marks of shards can overlap, so an earlier finding may have been counted in the wrong one. Any that has
         // room will do.
@@ -345,12 +350,32 @@ impl<'a> Activity<'a> {
 
         match finding {
             Finding::Searched => mark.searched += 1,
-            Finding::Expired => mark.expired += 1,
-            Finding::Hastened => mark.hastened += 1,
+            Finding::Expired(_) => mark.expired += 1,
+            Finding::Hastened(_) => mark.hastened += 1,
         }
         if mark.expired == mark.count {
             mark.cause = Cause::Expiry;
         }
+
+        if let Finding::Expired(Some(cause)) | Finding::Hastened(cause) = finding {
+            let [first, last] = self.expiry_causes.entry((*series_id, mark.first)).or_insert([cause; 2]);
+            *first = cause.min(*first);
+            *last = cause.max(*last);
+        }
+    }
+
+    /// Whether one of the `changes`, which are in order, may have made a TTL index delete any document of a mark.
+    pub fn expired_because_of(&self, mark_id: MarkId, changes: &[MarkId]) -> bool {
+        let mark = self.mark(mark_id);
+        let mut causes = self
+            .expiry_causes
+            .range((mark_id.series, mark.first)..=(mark_id.series, mark.last));
+        causes.any(|(_, [first, last])| {
+            let next = changes.partition_point(|change| self.mark(*change).last < *first);
+            changes
+                .get(next)
+                .is_some_and(|change| self.mark(*change).first <= *last)
+        })
     }
 
     /// Records the document of a change, as it was before and after it.
@@ -470,6 +495,26 @@ impl<'a> Activity<'a> {
             .mark_ids_of(name, Operation::Create)
             .map(|mark_id| self.mark(mark_id).first);
         creations.filter(|at| self.begin < *at && *at <= until).max()
+    }
+
+    /// Whether a collection had any document up to a position that `$out` had not just derived from others.
+    pub fn had_own_documents(&self, name: &Namespace, until: Ts) -> bool {
+        let writes = [Operation::Insert, Operation::Update].map(|operation| self.mark_ids_of(name, operation));
+        let is_written = writes
+            .into_iter()
+            .flatten()
+            .any(|mark_id| self.mark(mark_id).first < until);
+        let has_arrived = self
+            .renames_to(name)
+            .any(|(at, rename)| at < until && !rename.is_temporary);
+
+        self.sizes.get(name).is_some_and(|size| *size > 0) || is_written || has_arrived
+    }
+
+    /// The renames that gave a collection this name, each with its position.
+    pub fn renames_to<'s>(&'s self, name: &'s Namespace) -> impl Iterator<Item = (Ts, &'s Definition)> {
+        let all = self.definitions.iter().map(|((_, at), definition)| (*at, definition));
+        all.filter(move |(_, definition)| definition.renamed_to.as_ref() == Some(name))
     }
 
     /// About how many documents a collection had before a position.

@@ -8,8 +8,8 @@ use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
 
-use crate::Lines;
 use crate::dataset::Dataset;
+use crate::lines::Lines;
 use crate::replay::{Interest, Replay};
 use crate::stretches::Stretch;
 

@@ -12,29 +12,42 @@
 //! | 1 before a rule | `EXCEPTION`: the changes of that rule are not selected |
 //! | 1 and a varint after a bounded rule | `AGAIN`: so many more times of that rule follow, each as two distances from the position before |
 //! | 1 | `WHOLE_TRANSACTIONS`: the rest of each selected transaction is selected too |
-//! | 1, then all of the above | `LEFT`: a row that the incident leaves |
+//! | 1 and a varint | `EVIDENCE` plus the index of a kind of evidence: so many changes have it. This selects nothing. |
+//! | 1, then the time and the rules | `LEFT`: a row that the incident leaves |
 //! | 2 | a checksum |
 //!
-//! The four markers have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
+//! The markers have the bits of a level that does not exist, so a release rejects an id with one that it does not know.
 
 mod rules;
 
 use std::fmt;
 
 use bytes::Buf;
-use crc::{CRC_64_NVME, Crc};
 use headwater_model::{Namespace, Ts, limits};
 use headwater_protocol::error::RequestError;
-use headwater_protocol::past::Operation;
+use headwater_protocol::incidents::{Evidence, EvidenceCount};
 
+use crate::hashing::{hash, operation_code};
 use crate::kind::{Kind, roots};
-use crate::replay::{Event, Origin};
-use crate::selector::{concerns_user_data, session_text};
+use crate::replay::Event;
+use crate::sessions::Writer;
+use crate::user_data::concerns_user_data;
 
 const EXCEPTION: u8 = 0xe0;
 const WHOLE_TRANSACTIONS: u8 = 0xe1;
 const LEFT: u8 = 0xe2;
 const AGAIN: u8 = 0xe3;
+const EVIDENCE: u8 = 0xf0;
+
+/// The kinds of evidence in the order of their markers. New ones go to the end.
+const EVIDENCE_KINDS: [Evidence; 6] = [
+    Evidence::Command,
+    Evidence::Expiry,
+    Evidence::Script,
+    Evidence::NewValue,
+    Evidence::Reference,
+    Evidence::Pace,
+];
 
 /// The base 32 of Crockford, which avoids letters that look like digits.
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
@@ -66,38 +79,6 @@ const LEVELS: [Level; 7] = [
     Level::Database,
     Level::Everywhere,
 ];
-
-/// The sessions of some changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Writer {
-    /// They have no session.
-    Without,
-    /// They have sessions, which may differ.
-    Any,
-    /// They all have the session with this UUID.
-    One([u8; 16]),
-}
-
-impl Writer {
-    pub fn of(origin: Option<Origin>) -> Writer {
-        origin.map_or(Writer::Without, |origin| Writer::One(origin.session.to_be_bytes()))
-    }
-
-    pub fn is_one_session(self) -> bool {
-        matches!(self, Writer::One(_))
-    }
-}
-
-/// As `--session` takes it.
-impl fmt::Display for Writer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Writer::Without => f.write_str("none"),
-            Writer::Any => f.write_str("any"),
-            Writer::One(session) => f.write_str(&session_text(u128::from_be_bytes(*session))),
-        }
-    }
-}
 
 /// The changes that a rule selects, at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,20 +118,6 @@ impl Pattern {
     }
 }
 
-pub(crate) fn operation_code(operation: Operation) -> &'static [u8] {
-    match operation {
-        Operation::Insert => b"i",
-        Operation::Update => b"u",
-        Operation::Delete => b"d",
-        Operation::Create => b"C",
-        Operation::Drop => b"D",
-        Operation::Rename => b"R",
-        Operation::CreateIndex => b"I",
-        Operation::DropIndex => b"X",
-        Operation::Modify => b"M",
-    }
-}
-
 /// The part of a name that a level compares.
 fn compared_name(level: Level, name: &Namespace) -> Vec<u8> {
     match level {
@@ -162,18 +129,6 @@ fn compared_name(level: Level, name: &Namespace) -> Vec<u8> {
 
 fn scope(level: Level, name: &Namespace) -> u64 {
     hash(&[&compared_name(level, name)]) % (1 << 10)
-}
-
-/// A hash that no release may change.
-pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
-    static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_NVME);
-    let mut digest = CRC.digest();
-    for part in parts {
-        digest.update(part);
-        digest.update(&[0]);
-    }
-    // A checksum is linear, so similar names would differ in only a few of the bits that are kept.
-    digest.finalize().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 24
 }
 
 /// A part of a selection.
@@ -222,6 +177,8 @@ pub struct ChangeSet {
     pub(crate) rules: Vec<Rule>,
     /// Whether a change that shares a transaction with one of the rules belongs to it too.
     pub(crate) has_whole_transactions: bool,
+    /// Why the changes of an incident belong to it.
+    pub(crate) evidence: Vec<EvidenceCount>,
     /// The rows that may belong to an incident, and that it does not select.
     pub(crate) left: Vec<ChangeSet>,
 }
@@ -309,6 +266,12 @@ impl ChangeSet {
         if self.has_whole_transactions {
             out.push(WHOLE_TRANSACTIONS);
         }
+        for (marker, kind) in (EVIDENCE..).zip(EVIDENCE_KINDS) {
+            if let Some(count) = self.evidence.iter().find(|count| count.kind == kind) {
+                out.push(marker);
+                put_varint(&mut out, u32::try_from(count.changes).unwrap_or(u32::MAX));
+            }
+        }
         for row in &self.left {
             out.push(LEFT);
             row.put_rules(&mut out);
@@ -365,6 +328,12 @@ impl ChangeSet {
 
         let mut set = ChangeSet::take_rules(&mut rest)?;
         set.has_whole_transactions = take_marker(&mut rest, WHOLE_TRANSACTIONS);
+        for (marker, kind) in (EVIDENCE..).zip(EVIDENCE_KINDS) {
+            if take_marker(&mut rest, marker) {
+                let changes = take_varint(&mut rest)?.into();
+                set.evidence.push(EvidenceCount { kind, changes });
+            }
+        }
         while take_marker(&mut rest, LEFT) {
             set.left.push(ChangeSet::take_rules(&mut rest)?);
         }
@@ -423,6 +392,7 @@ impl ChangeSet {
             until,
             rules,
             has_whole_transactions: false,
+            evidence: Vec::new(),
             left: Vec::new(),
         })
     }
@@ -494,6 +464,8 @@ impl fmt::Display for ChangeSet {
 
 #[cfg(test)]
 mod tests {
+    use headwater_protocol::past::Operation;
+
     use super::*;
 
     #[test]
@@ -516,12 +488,14 @@ mod tests {
             until,
             rules: vec![rule(Level::Kind, Writer::Without, None)],
             has_whole_transactions: false,
+            evidence: Vec::new(),
             left: Vec::new(),
         };
         assert_eq!(id.to_string(), "dcjn0krb0hd209bc70n4848");
 
         id.left.push(id.clone());
         id.has_whole_transactions = true;
+        id.evidence = Vec::from([Evidence::Command, Evidence::Pace].map(|kind| EvidenceCount { kind, changes: 300 }));
         id.rules
             .push(rule(Level::Values, Writer::Any, Some([Ts(since.0 + 300), until])));
         id.rules.push(rule(Level::Everywhere, Writer::One([5; 16]), None));

@@ -19,7 +19,8 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 
-use super::{Lines, unreadable};
+use super::errors::unreadable;
+use super::lines::Lines;
 
 pub use records::{NewRecords, PartRecords};
 

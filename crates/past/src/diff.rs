@@ -16,7 +16,9 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
 
 use super::dataset::{ByKey, Dataset, Part};
-use super::{Lines, json, unreadable};
+use super::errors::unreadable;
+use super::json;
+use super::lines::Lines;
 
 /// A document that differs; at least one instant has it.
 pub struct Difference {

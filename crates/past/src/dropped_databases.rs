@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use headwater_model::Ts;
 
-use super::activity::{PAUSE, millis};
+use super::time::{PAUSE, millis};
 
 /// One `dropDatabase`, as one replica set logged it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 //!
 //! 1. `bursts` splits the changes of each kind, `sieve` takes the traffic out, and `precedent` compares the rest with the past.
 //! 2. `suspects` and `definitions` pick what stands out, and `harm` grades it. That is a guess, and decides what is offered first.
-//! 3. `groups` makes incidents of them, by four rules that need no guess:
-//!    * A session alone never adds a kind of change that is usual; a shared transaction does.
+//! 3. `evidence` says why each change of a suspect is selected: by proof, by its values, or by a guess from its pace.
+//! 4. `groups` makes incidents, and adds what `scripts`, `steps` and `references` tie to them. Four rules hold:
+//!    * A guess joins no writes of different kinds.
 //!    * No transaction is split.
-//!    * Later changes of other kinds do not matter.
-//!    * Each other rare change in the incident's window is included if it shares a session, and else named as `left`.
-//! 4. `steps` adds the other writes of the same loop, and `references` the changes of related documents.
+//!    * Later changes of other kinds do not matter, except to show that a loop in a young history has ended.
+//!    * Each other rare change in the incident's window is named as `left`.
 //!
 //! Begin at [`Judgement::of`]. All steps are methods of `Precedents`, the indexed history. Shared numbers are in `thresholds`.
 //!
@@ -27,23 +27,26 @@
 
 mod bursts;
 mod definitions;
+mod evidence;
 mod groups;
 mod harm;
 mod left;
 mod precedent;
 mod references;
+mod scripts;
 mod sets;
 mod sieve;
 mod steps;
 mod suspects;
 mod thresholds;
+mod values;
 mod words;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use headwater_model::{Ts, limits, readable};
-use headwater_protocol::incidents::{Harm, Incident, IncidentState, LeftRow};
+use headwater_protocol::incidents::{EvidenceCount, Harm, Incident, IncidentState, LeftRow};
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
@@ -56,13 +59,16 @@ use self::thresholds::{BATCH_PAUSE, MARGIN};
 pub(crate) use self::thresholds::{MASS_CHANGE, STATEMENT_GAP};
 use self::words::parts;
 pub(crate) use self::words::{describe_part, summary};
-use crate::activity::{Activity, MarkId, MarkIds, PAUSE, millis};
+use crate::activity::{Activity, MarkId, MarkIds};
 use crate::change_set::ChangeSet;
 use crate::kind::WHOLE;
 use crate::runs::RunId;
+use crate::time::{PAUSE, millis};
 
 /// The history begins this long before the search, so that it shows an hourly job twice.
 pub(crate) const HISTORY_SECONDS: u32 = 3900;
+/// The replacements of this time before a burst are read, which gives a sample even of light traffic.
+const EARLIER_REPLACEMENTS_SECONDS: u32 = 120;
 /// A change of a definition ranks like one of so many documents.
 const DEFINITION_WEIGHT: u64 = 100;
 
@@ -137,7 +143,7 @@ impl Judgement {
             }
 
             let incident = precedents.incident(&group, search);
-            let weight: u64 = group.suspects.iter().map(|suspect| precedents.weight(suspect)).sum();
+            let weight = precedents.weight_of_group(&group);
 
             // People search soon after a mistake, and have lived with what is older.
             let age = (millis(activity.end) - millis(incident.last.into())).max(0);
@@ -206,6 +212,15 @@ impl Judgement {
             }
         }
         times.truncate(limits::INCIDENTS_READ_MAX);
+
+        // Earlier replacements show whether a value is new. They come last, and so take only the room that remains.
+        let before = largest.and_then(|span| times.iter().find(|time| time[0] <= span.first && span.first <= time[1]));
+        if let Some(&[until, _]) = before {
+            let earlier_ends = times.iter().map(|time| time[1]).filter(|end| *end <= until);
+            let since = Ts::new(until.seconds().saturating_sub(EARLIER_REPLACEMENTS_SECONDS), 0);
+            let since = earlier_ends.fold(since.max(activity.begin), Ts::max);
+            times.extend((since < until).then_some([since, until]));
+        }
         times
     }
 
@@ -244,6 +259,12 @@ impl Precedents<'_> {
         .collect()
     }
 
+    /// How much a group counts in the ranking: as much as its suspects, or as all that it selects.
+    fn weight_of_group(&self, group: &Group<'_>) -> u64 {
+        let of_suspects: u64 = group.suspects.iter().map(|suspect| self.weight(suspect)).sum();
+        of_suspects.max(self.activity.span(&group.selected).count)
+    }
+
     /// How much a suspect counts in the ranking, in documents.
     fn weight(&self, suspect: &Suspect<'_>) -> u64 {
         match suspect.kind.operation {
@@ -260,7 +281,8 @@ impl Precedents<'_> {
     fn incident(&self, group: &Group<'_>, search: &Selection) -> Incident {
         let activity = self.activity;
         let span = activity.span(&group.selected);
-        let id = self.id(group);
+        let evidence = group.members.counts(activity, &group.selected);
+        let id = self.id(group, &evidence);
 
         let runs = self.runs_of(&group.selected);
         let state = match &id {
@@ -296,6 +318,7 @@ impl Precedents<'_> {
             summary: summary(&parts),
             reason: self.reason(group),
             harm: group.harm,
+            evidence,
             left,
             state,
             undone_by: runs.iter().map(ToString::to_string).collect(),
@@ -308,22 +331,22 @@ impl Precedents<'_> {
     }
 
     /// The id by which a user selects a group; `None` if its changes are so mixed with others that no id selects just them.
-    fn id(&self, group: &Group<'_>) -> Option<ChangeSet> {
+    fn id(&self, group: &Group<'_>, evidence: &[EvidenceCount]) -> Option<ChangeSet> {
         let activity = self.activity;
-        if group.is_blurred || group.left.len() > limits::SELECTED_ROWS_MAX {
+        if group.is_blurred {
             return None;
         }
 
         // A series is *mixed* if applications write to it too. If the search starts amid the incident, the changes just before
         // it may be the incident's own, and are no sign of an application.
-        let begin = activity.span(&group.members.certain).begin;
+        let begin = activity.span(group.members.certain()).begin;
         let may_predate_search = begin - millis(activity.since) <= PAUSE;
         let before = if may_predate_search {
             begin - 2 * BATCH_PAUSE
         } else {
             begin
         };
-        let mut mixed = BTreeSet::from_iter(group.members.certain.iter().map(|mark_id| mark_id.series));
+        let mut mixed = BTreeSet::from_iter(group.members.certain().iter().map(|mark_id| mark_id.series));
         mixed.retain(|series_id| self.frequency_of_kind(*series_id, before) != Frequency::New);
 
         let mut left: Vec<ChangeSet> = group.left.iter().map(|row| self.row_id(row)).collect::<Option<_>>()?;
@@ -335,9 +358,10 @@ impl Precedents<'_> {
         }
 
         Some(ChangeSet {
-            has_whole_transactions: activity.marks(&group.members.certain).any(|mark| mark.is_transaction),
+            has_whole_transactions: activity.marks(group.members.certain()).any(|mark| mark.is_transaction),
+            evidence: evidence.to_vec(),
             left,
-            ..ChangeSet::of(activity, &group.members.certain, &mixed)?
+            ..ChangeSet::of(activity, group.members.certain(), &mixed)?
         })
     }
 
@@ -379,6 +403,9 @@ impl Precedents<'_> {
         let history = readable::seconds(span.first.seconds().saturating_sub(activity.begin.seconds()).into());
         let expected = self.expected_traffic(series_id, span);
         let mut reason = match self.frequency(series_id, span, span.begin) {
+            _ if self.is_flood(series_id, &self.marks(&suspect.mark_ids)) => {
+                "They write one new value into much of the collection.".to_owned()
+            }
             Frequency::Usual => "Their session did nothing else, unlike those of the application.".to_owned(),
             _ if expected >= 1.0 => format!("That time usually has about {expected:.0} such changes."),
             Frequency::Occasional => format!("The {history} before had something like it only once or twice."),

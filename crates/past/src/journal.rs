@@ -20,7 +20,7 @@ use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_store::blocks::Blocks;
 
-use super::check_memory;
+use super::errors::check_memory;
 use super::replay::{Detail, Event, Origin};
 
 /// An encoded step has the index of its operation in this list.

@@ -1,6 +1,6 @@
 //! Writes documents as Extended JSON, with their fields in order. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_model::Namespace;
@@ -10,11 +10,18 @@ use headwater_protocol::error::RequestError;
 use headwater_protocol::past::DocumentDiff;
 use headwater_restore::dump::json;
 
-use super::whole;
-
 /// The length of a value, and the number of fields, that a report shows: a few lines of a terminal.
 const BRIEF_CHARACTERS: usize = 100;
 const EXAMPLE_FIELDS: usize = 10;
+
+/// A document as a value.
+pub(crate) fn whole(document: &[u8]) -> Element<'_> {
+    Element {
+        kind: raw::kind::DOCUMENT,
+        name: b"",
+        value: document,
+    }
+}
 
 /// A document in the relaxed form, which has plain numbers and readable dates.
 pub(super) fn relaxed(document: &[u8]) -> Result<String, RequestError> {
@@ -35,11 +42,6 @@ pub(super) fn of_value(element: Element<'_>) -> String {
     out
 }
 
-/// Like [`of_value`], but shortened.
-pub(super) fn brief(element: Element<'_>) -> String {
-    shorten(of_value(element))
-}
-
 fn shorten(text: String) -> String {
     match text.char_indices().nth(BRIEF_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -47,25 +49,51 @@ fn shorten(text: String) -> String {
     }
 }
 
-/// Like [`brief`], in a form that differs from that of another value: with its types, or from near the first difference on.
-fn brief_in_contrast(own: Element<'_>, other: Option<&Element<'_>>) -> String {
-    let Some(other) = other.filter(|other| **other != own) else {
-        return brief(own);
-    };
-
-    let is_canonical = of_value(own) == of_value(*other);
-    let [own, other] = [own, *other].map(|element| {
+/// Like [`of_value`], but shortened, in forms that show how the values differ: with their types, and from near a difference on.
+pub(super) fn briefs_in_contrast<const N: usize>(values: [Option<Element<'_>>; N]) -> [Option<String>; N] {
+    let present = || values.iter().flatten();
+    let is_canonical = present().any(|own| present().any(|other| own != other && of_value(*own) == of_value(*other)));
+    let texts = values.map(|value| {
         let mut out = String::new();
-        _ = write_value(&mut out, element, is_canonical);
-        out
+        _ = write_value(&mut out, value?, is_canonical);
+        Some(out)
     });
 
-    match own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count() {
-        same if same < BRIEF_CHARACTERS => shorten(own),
-        same => shorten(format!(
-            "…{}",
-            String::from_iter(own.chars().skip(same - BRIEF_CHARACTERS / 4))
-        )),
+    texts.each_ref().map(|own| {
+        let own = own.as_ref()?;
+        let others = texts.iter().flatten().filter(|other| *other != own);
+        let shared = others.map(|other| own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count());
+        Some(excerpts(own, shared.collect()))
+    })
+}
+
+/// The parts of a text around the places at which it begins to differ from others.
+fn excerpts(text: &str, differences: BTreeSet<usize>) -> String {
+    let characters = Vec::from_iter(text.chars());
+    let mut out = String::new();
+    let mut end = 0;
+    for difference in differences {
+        if difference < end {
+            continue;
+        }
+
+        let is_near = difference < end + BRIEF_CHARACTERS;
+        let begin = if is_near {
+            end
+        } else {
+            difference - BRIEF_CHARACTERS / 4
+        };
+        if begin > end {
+            out.push('…');
+        }
+        end = characters.len().min(begin + BRIEF_CHARACTERS);
+        out.extend(&characters[begin..end]);
+    }
+
+    match end {
+        0 => shorten(text.to_owned()),
+        _ if end < characters.len() => out + "…",
+        _ => out,
     }
 }
 
@@ -88,7 +116,8 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
         let shown = shown.filter(|field| field.name == b"_id" || others.get(field.name) != Some(field));
         let fields = shown.take(EXAMPLE_FIELDS).map(|field| {
             let mut out = String::new();
-            let value = brief_in_contrast(field, others.get(field.name));
+            let [value, _] = briefs_in_contrast([Some(field), others.get(field.name).copied()]);
+            let value = value.unwrap_or_default();
             json::text(&mut out, &String::from_utf8_lossy(field.name));
             out.push(':');
             if value.ends_with('…') || value.starts_with('…') {

@@ -9,10 +9,10 @@ use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::record::{ChangeBody, Record};
 use headwater_protocol::past::Operation;
 
-use crate::change_set::hash;
+use crate::hashing::hash;
 use crate::journal::Step;
 use crate::replay::{Detail, Event};
-use crate::selector::holds_accounts_or_views;
+use crate::user_data::holds_accounts_or_views;
 
 /// The path of an update that is logged as a whole document.
 pub(crate) const WHOLE: &str = "*";
@@ -35,9 +35,16 @@ pub(crate) struct Kind {
     pub fields: String,
 }
 
-/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. They show what
+/// A short hash for each of the first values that a change wrote, other than dates; 0 stands for none. They show what
 /// changes have in common even if a framework adds a different version or tag to each.
-pub(crate) type Fingerprints = [u8; 16];
+pub(crate) type Fingerprints = [u16; FINGERPRINT_SLOTS];
+/// Enough for the fields of most updates. Each slot makes every mark larger.
+pub(crate) const FINGERPRINT_SLOTS: usize = 16;
+
+/// The entry of a value in [`Fingerprints`].
+pub(crate) fn fingerprint(value: &[u8]) -> u16 {
+    1 + (hash(&[value]) % u64::from(u16::MAX)) as u16
+}
 
 /// What a change wrote. A whole document sets only `fingerprints`; the other fields need a `$v: 2` update.
 #[derive(Clone, Copy, Default)]
@@ -54,10 +61,10 @@ pub(crate) struct Written {
 impl Written {
     fn add_fingerprint(&mut self, field: Element<'_>) {
         if field.kind != kind::DATE
-            && let Some(free) = self.fingerprints.iter_mut().find(|byte| **byte == 0)
+            && let Some(free) = self.fingerprints.iter_mut().find(|slot| **slot == 0)
         {
             let begin = &field.value[..field.value.len().min(FINGERPRINT_BYTES)];
-            *free = 1 + (hash(&[begin]) % 255) as u8;
+            *free = fingerprint(begin);
         }
     }
 
@@ -163,7 +170,7 @@ pub(crate) fn fields_of(operation: Operation, record: &Record) -> String {
 fn read_record(operation: Operation, record: &Record) -> (String, Written) {
     let mut written = Written::default();
     if let Record::Document { doc, .. } = record {
-        let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Fingerprints>());
+        let fields = raw::elements(doc).map_while(Result::ok).take(FINGERPRINT_SLOTS);
         for field in fields {
             written.add_fingerprint(field);
         }

@@ -14,7 +14,9 @@ use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 
 use super::dataset::Dataset;
-use super::{Lines, Resumable, check_memory};
+use super::errors::check_memory;
+use super::lines::Lines;
+use super::resumable::Resumable;
 
 /// A request for the definitions.
 pub struct Listing {

@@ -12,7 +12,10 @@ use headwater_protocol::past::{PastLine, QueryRequest};
 use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};
 
 use super::dataset::{Dataset, ScanPosition};
-use super::{Lines, Resumable, check_memory, json, named_keys, namespace};
+use super::errors::{check_memory, namespace};
+use super::json;
+use super::lines::Lines;
+use super::resumable::{Resumable, named_keys};
 
 /// A request whose texts are valid.
 pub struct Query {

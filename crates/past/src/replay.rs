@@ -33,11 +33,11 @@ use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_store::oplog_store::{Entries, OplogReader, SliceEntries};
 
-use super::Lines;
 use super::dropped_databases::{DroppedDatabase, DroppedDatabases};
+use super::errors::unreadable;
+use super::lines::Lines;
 use super::meter::Meter;
 use super::renames::Renames;
-use super::unreadable;
 
 /// The documents whose contents a replay follows. It follows them in every collection, since any may be renamed to a
 /// name that is searched.

@@ -14,9 +14,9 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{Operation, PastLine, RewindView};
 use headwater_store::blocks::Blocks;
 
-use super::Lines;
 use super::dataset::{ByKey, Dataset};
 use super::diff::{Difference, Differences, comparable_definition, differing_aspects};
+use super::lines::Lines;
 use super::writer::graph::Graph;
 use super::writer::plan::{Destination, Planner, Write};
 use super::writer::{Outcome, Purpose, Session, Writes};

@@ -11,10 +11,12 @@ use headwater_protocol::admin::At;
 use headwater_protocol::past::{Burst, Operation, Routine};
 use headwater_protocol::undo::Selection;
 
-use crate::activity::{Activity, Cause, Mark, MarkId, PAUSE, Span};
-use crate::change_set::{ChangeSet, Writer};
+use crate::activity::{Activity, Cause, Mark, MarkId, Span};
+use crate::change_set::ChangeSet;
 use crate::incidents::{Judgement, MASS_CHANGE, is_queue};
-use crate::selector::holds_views;
+use crate::sessions::Writer;
+use crate::time::PAUSE;
+use crate::user_data::holds_views;
 
 /// Ordinary changes are steady traffic if so many seconds have some.
 const STEADY_SECONDS: usize = 30;

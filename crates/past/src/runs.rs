@@ -10,7 +10,7 @@ use headwater_model::{Namespace, Ts};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
-use super::change_set::{hash, operation_code};
+use super::hashing::{hash, operation_code};
 use super::kind::Kind;
 use super::replay::{Event, Origin};
 

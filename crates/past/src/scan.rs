@@ -13,7 +13,9 @@ use headwater_protocol::past::{PastLine, ScanRequest};
 use headwater_query::Filter;
 
 use super::dataset::{Dataset, Part, ScanPosition};
-use super::{Lines, Resumable, named_keys, namespace};
+use super::errors::namespace;
+use super::lines::Lines;
+use super::resumable::{Resumable, named_keys};
 
 /// Matches are sent after this many bytes were examined: a few blocks, so that rare matches do not wait for others.
 const BATCH_BYTES: usize = 256 << 10;

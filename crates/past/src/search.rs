@@ -15,10 +15,10 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff};
 
-use crate::Lines;
 use crate::activity::{Activity, Cause};
 use crate::backup::{Backup, Window, all_stretches};
 use crate::incidents::{HISTORY_SECONDS, Judgement};
+use crate::lines::Lines;
 use crate::replay::{Event, Interest, Replay};
 use crate::rows::{Table, rows};
 use crate::runs::Runs;

@@ -16,13 +16,15 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Context, Filter, unknown_rules_warning};
 
-use super::Lines;
 use super::backup::{Backup, all_stretches};
 use super::change_set::ChangeSet;
 use super::kind::{canonical, fields_of};
+use super::lines::Lines;
 use super::query::parse_option;
 use super::replay::{Detail, Event, Interest, Origin};
 use super::runs::RunId;
+use super::sessions::session_id;
+use super::user_data::{concerns_user_data, holds_views};
 
 /// A shard logs its part of a transaction within this time of the commit, also after an election.
 const LOGGED_WITHIN_SECONDS: u32 = 300;
@@ -322,32 +324,4 @@ impl Selector {
         }
         Ok(true)
     }
-}
-
-/// Whether the documents of a collection are the definitions of views.
-pub(super) fn holds_views(name: &Namespace) -> bool {
-    name.coll == "system.views"
-}
-
-pub(super) fn holds_accounts_or_views(name: &Namespace) -> bool {
-    match name.db.as_str() {
-        "admin" => ["system.users", "system.roles"].contains(&name.coll.as_str()),
-        "config" | "local" => false,
-        _ => holds_views(name),
-    }
-}
-
-/// Whether a change is about something that users have made, and not the server.
-pub(super) fn concerns_user_data(event: &Event) -> bool {
-    event.is_in(&Namespaces::OfUsers) || holds_accounts_or_views(&event.namespace)
-}
-
-fn session_id(text: &str) -> Option<u128> {
-    let bytes = hex::decode(text.replace('-', "")).ok()?;
-    Some(u128::from_be_bytes(bytes.try_into().ok()?))
-}
-
-/// A session as servers print it.
-pub(super) fn session_text(id: u128) -> String {
-    bson::Uuid::from_bytes(id.to_be_bytes()).to_string()
 }

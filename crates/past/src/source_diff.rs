@@ -11,9 +11,9 @@ use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 
-use super::Lines;
 use super::dataset::Dataset;
 use super::diff::{Checkpoint, Difference, Progress, Report, choose_collections};
+use super::lines::Lines;
 use super::live::LiveDatabase;
 use super::meter::Meter;
 

@@ -8,6 +8,7 @@
 //! An undo keeps no progress: its own writes reach the backup, and the next run finds those documents right.
 
 mod apply;
+mod arrays;
 mod catalog;
 mod damage;
 mod document;
@@ -28,7 +29,8 @@ use headwater_protocol::undo::{Preference, UndoRequest};
 
 use super::replay::Origin;
 use super::runs::{Run, Runs};
-use super::selector::{Selector, holds_views};
+use super::selector::Selector;
+use super::user_data::holds_views;
 use super::versions;
 pub use catalog::CatalogPlan;
 pub use leftovers::NEARBY_SECONDS;

@@ -10,9 +10,10 @@ use headwater_oplog::raw::{self, Element};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{DocumentVersion, Operation};
 
+use super::errors::check_memory;
+use super::json;
 use super::replay::Origin;
-use super::selector::session_text;
-use super::{check_memory, json};
+use super::sessions::session_text;
 
 /// Memory of a state beside its document.
 const STATE_OVERHEAD: usize = 128;

@@ -19,6 +19,9 @@ pub struct Incident {
     /// What the changes do to the data.
     #[serde(default)]
     pub harm: Harm,
+    /// Why its changes are selected, the strongest evidence first.
+    #[serde(default)]
+    pub evidence: Vec<EvidenceCount>,
     /// Unusual changes of its seconds that it does not select. An undo is complete once each is selected or excluded.
     #[serde(default)]
     pub left: Vec<LeftRow>,
@@ -51,6 +54,36 @@ pub enum Harm {
     Small,
     /// They add documents, or add fields to a small part of a collection.
     Addition,
+}
+
+/// Why a change belongs to an incident, the strongest first. `command`, `expiry` and `script` are proof, `new_value` and
+/// `reference` rest on written values, and `pace` is a guess.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Evidence {
+    /// The same command or transaction made it.
+    Command,
+    /// A TTL index deleted the document, by a rule or a date that the incident has set.
+    Expiry,
+    /// Its session began with the incident, and did no ordinary work.
+    Script,
+    /// It writes the value of the incident, which the earlier traffic never wrote.
+    NewValue,
+    /// Its document refers to one of the incident, or the other way round.
+    Reference,
+    /// It is of the incident's kind, and came at its pace.
+    Pace,
+}
+
+/// The changes of an incident that have the same evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct EvidenceCount {
+    /// Why they belong to it.
+    pub kind: Evidence,
+    /// Their number.
+    pub changes: u64,
 }
 
 /// Changes that may belong to an incident.

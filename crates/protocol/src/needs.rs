@@ -361,12 +361,14 @@ impl Request for UndoRequest {
             prefer: _,
             ids: _,
             dry_run: _,
+            record_decision,
             options: _,
         } = self;
 
         selection
             .needs()
             .when(*allow_other_server, "--allow-other-server", Feature::SourceIdentity)
+            .when(*record_decision, "recording a decision", Feature::RecordedDecisions)
     }
 }
 

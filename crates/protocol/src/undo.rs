@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, ServerView};
+use crate::incidents::EvidenceCount;
 use crate::past::{DocumentDiff, Operation, ReadOptions};
 
 /// A set of changes. A change is selected if it meets every field that is given.
@@ -93,6 +94,10 @@ pub struct UndoRequest {
     pub ids: Vec<String>,
     /// Whether only the plan is returned.
     pub dry_run: bool,
+    /// Whether a dry run that finds nothing to write and nothing left records that, as any other run does. The incident is then
+    /// undone. This needs no confirmation, since it cannot write to the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub record_decision: bool,
     /// The limits.
     #[serde(default)]
     pub options: ReadOptions,
@@ -123,7 +128,10 @@ pub struct UndoView {
     /// Their sessions: `none` and ids, or `any` for many.
     #[serde(default)]
     pub sessions: Vec<String>,
-    /// About how many of them are ordinary writes that the oplog does not tell from those of the incident.
+    /// Why the search has put changes into the selected incident. Empty without one, and for ids of releases before 0.6.0.
+    #[serde(default)]
+    pub evidence: Vec<EvidenceCount>,
+    /// About how many selected changes are ordinary writes that the oplog does not tell from those of the incident.
     #[serde(default)]
     pub uncertain: u64,
     /// The documents that they changed.
@@ -145,7 +153,7 @@ pub struct UndoView {
     pub definitions: Vec<String>,
     /// Collections, indexes and views that stay as they are, each with a line `conflict`.
     pub definition_conflicts: u64,
-    /// Damage of the selected incident that stays or returns beside the conflicts, for people.
+    /// Undecided rows, and damage of the selected incident that stays or returns beside the conflicts, for people.
     #[serde(default)]
     pub left: Vec<String>,
     /// The ids of the rows among that. Each belongs into `rows` or `except_rows` of the selection.
@@ -158,7 +166,12 @@ pub struct UndoView {
 }
 
 impl UndoView {
-    /// Whether no damage stays, which exit code 0 promises.
+    /// Whether carrying it out would change the source.
+    pub fn has_work(&self) -> bool {
+        self.write > 0 || !self.definitions.is_empty()
+    }
+
+    /// Whether no damage stays and no row is undecided, which exit code 0 promises.
     pub fn is_complete(&self) -> bool {
         self.conflicts + self.definition_conflicts == 0 && self.left.is_empty()
     }

@@ -331,7 +331,6 @@ mod tests {
 
         let shown = paragraphs(&shop(), &[serde_json::from_value(incident).unwrap()]).concat();
         assert_eq!(shown.matches("headwater undo").count(), 1, "{shown}");
-        assert!(shown.contains("rows that you keep stay listed"), "{shown}");
         assert!(
             shown.contains("URI --dry-run") && shown.contains("row y: 1 insert"),
             "{shown}"

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use headwater_model::{Namespace, Ts};
-use headwater_protocol::incidents::{Harm, Incident, IncidentState};
+use headwater_protocol::incidents::{Evidence, EvidenceCount, Harm, Incident, IncidentState};
 use headwater_protocol::undo::Selection;
 
 use super::selection::options;
 use super::{printable, quoted};
 use crate::cli::deployment_name::Named;
-use crate::output::{advice, pairs};
+use crate::output::{advice, counted, pairs};
 
 /// A command names at most this many collections, and otherwise their databases.
 const COLLECTIONS_NAMED: usize = 6;
@@ -51,6 +51,22 @@ pub(super) fn undo_command(source: &Named, selection: &Selection) -> String {
     }
 }
 
+/// A line for each reason why changes belong to an incident. The first has the label.
+pub(super) fn evidence_lines(label: &'static str, evidence: &[EvidenceCount]) -> Vec<(&'static str, String)> {
+    let texts = evidence.iter().map(|count| {
+        let reason = match count.kind {
+            Evidence::Command => "proof: the same command or transaction",
+            Evidence::Expiry => "proof: expiry by the incident's TTL or dates",
+            Evidence::Script => "proof: a session that did nothing else",
+            Evidence::NewValue => "values: one that the earlier traffic never wrote",
+            Evidence::Reference => "values: references between the documents",
+            Evidence::Pace => "a guess: the same kind, at the same pace",
+        };
+        format!("{} by {reason}", counted(count.changes as usize, "change"))
+    });
+    [label].into_iter().chain(std::iter::repeat("")).zip(texts).collect()
+}
+
 /// One paragraph for each incident, and one for all lesser ones.
 pub(super) fn paragraphs(source: &Named, incidents: &[Incident]) -> Vec<String> {
     let grave = incidents
@@ -78,6 +94,9 @@ pub(super) fn paragraphs(source: &Named, incidents: &[Incident]) -> Vec<String> 
 
 fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
     let mut lines = vec![("  why", printable(&incident.reason))];
+    if incident.selection.is_some() {
+        lines.extend(evidence_lines("  evidence", &incident.evidence));
+    }
     if !incident.undone_by.is_empty() {
         lines.push(("  run", incident.undone_by.join(", ")));
     }
@@ -108,11 +127,6 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
     if !incident.left.is_empty() {
         let hint = "add --row ID for each that belongs to the mistake, and --except-row ID for each other";
         lines.push(("", hint.to_owned()));
-        if incident.state == IncidentState::PartlyUndone {
-            // An undo that has nothing to write leaves no trace of the user's decision in the oplog.
-            let note = "rows that you keep stay listed; if your last undo ended with code 0, you are finished";
-            lines.push(("", note.to_owned()));
-        }
     }
 
     let summary = printable(&incident.summary);

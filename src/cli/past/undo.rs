@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::answer::{Answer, Facts};
+use super::incidents::evidence_lines;
 use super::next_command::{self, Arguments};
 use super::selection::SelectionOptions;
 use super::writing::{WriteOptions, is_rehearsal, undo_command};
@@ -109,6 +110,7 @@ impl Undo {
             ids: self.id,
             // Without --yes, the first request only makes the plan that the user confirms.
             dry_run: self.writing.dry_run || !self.writing.yes,
+            record_decision: false,
             options: self.limits.options(&source),
         };
 
@@ -128,8 +130,22 @@ impl Undo {
         let mut report = send(&request).await?;
         report.facts.report(format);
 
-        let has_work = report.view.write > 0 || !report.view.definitions.is_empty();
-        if request.dry_run && !self.writing.dry_run && has_work {
+        let is_unconfirmed = request.dry_run && !self.writing.dry_run;
+        // What is written while the user reads the plan is not selected.
+        request.selection.since = report.facts.from.map(At::Position);
+        request.selection.until = report.facts.to.map(At::Position);
+
+        let decides = request.selection.incident.is_some() || request.prefer.is_some();
+        if is_unconfirmed && decides && !report.view.has_work() && report.view.is_complete() {
+            request.record_decision = true;
+            match send(&request).await {
+                Ok(recorded) => report = recorded,
+                Err(error) => output::remark(&format!("warning: the decision is not recorded: {error}")),
+            }
+            request.record_decision = false;
+        }
+
+        if is_unconfirmed && report.view.has_work() {
             if format == Format::Table {
                 // The plan quotes documents, which may look like advice.
                 errln!("{}", output::zoned(&report.text(&source.deployment)));
@@ -137,16 +153,12 @@ impl Undo {
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
             confirm::typed(&about, source.deployment.as_str(), false)?;
 
-            // What is written while the user reads the plan is not selected.
-            request.selection.since = report.facts.from.map(At::Position);
-            request.selection.until = report.facts.to.map(At::Position);
             request.dry_run = false;
             let plan = std::mem::replace(&mut report, send(&request).await?);
             report.facts.report_new_remarks(&plan.facts, format);
         }
 
         format.print_with_user_text(&report, |report| report.text(&source.deployment))?;
-        let conflicts = report.view.conflicts + report.view.definition_conflicts;
         if report.view.is_complete() {
             return Ok(());
         }
@@ -159,17 +171,29 @@ impl Undo {
             return Ok(());
         }
 
-        if conflicts == 0 {
-            let message = "the selected changes are reverted, but damage of the incident is left";
-            return Err(CommandError::new(Exit::Incomplete, message).help(advice));
+        Err(CommandError::new(Exit::Incomplete, shortfall(&report.view)).help(advice))
+    }
+}
+
+/// Why an undo is incomplete. An undecided row may well be harmless, so it is not called damage.
+fn shortfall(view: &UndoView) -> String {
+    let rest = if view.left.len() > view.left_rows.len() {
+        Some("damage of the incident is left".to_owned())
+    } else {
+        match view.left_rows.len() {
+            0 => None,
+            1 => Some("1 row is undecided".to_owned()),
+            rows => Some(format!("{rows} rows are undecided")),
         }
-        let conflicts = counted(conflicts as usize, "conflict");
-        let message = match (&report.view.run, report.view.left.is_empty()) {
-            (None, _) => format!("nothing was written, because of {conflicts}"),
-            (_, true) => format!("everything is reverted except for {conflicts}"),
-            (_, false) => format!("the selected changes are reverted except for {conflicts}, and more damage is left"),
-        };
-        Err(CommandError::new(Exit::Incomplete, message).help(advice))
+    };
+
+    let count = view.conflicts + view.definition_conflicts;
+    let conflicts = counted(count as usize, "conflict");
+    match rest {
+        Some(rest) if count == 0 => format!("the selected changes are reverted, but {rest}"),
+        _ if view.run.is_none() => format!("nothing was written, because of {conflicts}"),
+        Some(rest) => format!("the selected changes are reverted except for {conflicts}, and {rest}"),
+        None => format!("everything is reverted except for {conflicts}"),
     }
 }
 
@@ -284,6 +308,7 @@ impl Report {
             "selected",
             format!("{changes} of {} in {names}", documents(view.documents)),
         )];
+        lines.extend(evidence_lines("evidence", &view.evidence));
         if !view.sessions.is_empty() {
             lines.push(("sessions", view.sessions.join(", ")));
         }
@@ -368,14 +393,39 @@ impl ConflictFile<'_> {
 
 #[cfg(test)]
 mod tests {
+    use headwater_protocol::incidents::{Evidence, EvidenceCount};
+
     use super::*;
     use crate::cli::texts::assert_snapshot;
+
+    #[test]
+    fn undecided_rows_are_not_called_damage() {
+        for (conflicts, left, rows, wanted) in [
+            (0, 1, 1, "reverted, but 1 row is undecided"),
+            (2, 3, 3, "except for 2 conflicts, and 3 rows are undecided"),
+            (0, 2, 1, "reverted, but damage of the incident is left"),
+            (1, 0, 0, "everything is reverted except for 1 conflict"),
+        ] {
+            let view = UndoView {
+                conflicts,
+                left: vec![String::new(); left],
+                left_rows: vec![String::new(); rows],
+                run: Some("1".to_owned()),
+                ..UndoView::default()
+            };
+            assert!(shortfall(&view).ends_with(wanted), "{}", shortfall(&view));
+        }
+    }
 
     #[test]
     fn the_plan_matches_its_snapshot() {
         let view = UndoView {
             namespaces: vec!["shop.orders".into()],
             changes: 130,
+            evidence: Vec::from(
+                [(Evidence::NewValue, 120), (Evidence::Pace, 10)]
+                    .map(|(kind, changes)| EvidenceCount { kind, changes }),
+            ),
             documents: 120,
             write: 117,
             merged: 9,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use headwater_oplog::raw::{self, Element, kind};
 
-use crate::change_set::hash;
-use crate::kind::Fingerprints;
+use crate::hashing::hash;
+use crate::kind::{Fingerprints, fingerprint};
 use crate::versions::add_differing_paths;
 
 /// The fields by which other documents refer to a document.
@@ -106,7 +106,7 @@ impl Replaced {
         for path in &paths {
             if let Some(field) = at_path(after, path).filter(|field| field.kind != kind::DATE) {
                 let slot = hash(&[path.as_bytes()]) as usize % fingerprints.len();
-                fingerprints[slot] = 1 + (hash(&[field.value]) % 255) as u8;
+                fingerprints[slot] = fingerprint(field.value);
             }
         }
         Replaced {

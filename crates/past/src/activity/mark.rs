@@ -4,17 +4,10 @@ use std::collections::BTreeSet;
 
 use headwater_model::Ts;
 
-use crate::change_set::Writer;
 use crate::kind::Fingerprints;
 use crate::runs::RunId;
-
-/// A time or a duration in milliseconds.
-pub(crate) type Millis = i64;
-
-/// The time at which the second of a position begins.
-pub(crate) fn millis(at: Ts) -> Millis {
-    Millis::from(at.seconds()) * 1000
-}
+use crate::sessions::Writer;
+use crate::time::Millis;
 
 /// Who made a change. Only those of clients can be incidents, or show what is usual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

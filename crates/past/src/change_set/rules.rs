@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::limits;
 
-use super::{ChangeSet, LEVELS, Level, Pattern, Rule, Writer};
+use super::{ChangeSet, LEVELS, Level, Pattern, Rule};
 use crate::activity::{Activity, Mark, MarkId, MarkIds, Span};
 use crate::kind::{Kind, OTHER_FIELDS};
+use crate::sessions::Writer;
 
 impl ChangeSet {
     /// The set of exactly these changes; `None` if it needs too many rules. `mixed` has the series in which
@@ -65,6 +66,7 @@ impl ChangeSet {
             until: time.last,
             rules,
             has_whole_transactions: false,
+            evidence: Vec::new(),
             left: Vec::new(),
         })
     }

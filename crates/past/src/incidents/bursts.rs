@@ -1,10 +1,11 @@
 //! Finds the bursts in the changes of one kind. Pure.
 //!
-//! Three detectors propose *segments*, which are ranges of the marks of a series:
+//! Four detectors propose *segments*, which are ranges of the marks of a series:
 //!
 //! * `dense_segments` finds changes that come much faster than usual, such as 50 in a second where one is usual.
 //! * `scans` finds a long statement whose stalls would split it into many dense segments.
 //! * `script_segments` finds a session that makes only this kind of change, however slowly.
+//! * `floods`, in `values`, finds one new value that reaches much of a collection.
 //!
 //! Overlapping segments are merged. `sieve` then takes the traffic out of each, and what remains is a [`Burst`].
 //! The header of `incidents` defines the other terms.
@@ -16,16 +17,19 @@ use headwater_protocol::past::Operation;
 
 use super::precedent::{Precedents, typical_gap};
 use super::thresholds::{
-    BATCH_PAUSE, BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, LARGE_CHANGE, MASS_CHANGE, SAMPLE_MIN,
-    STATEMENT_GAP, is_nearly_all,
+    BATCH_PAUSE, BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, LARGE_CHANGE, MARGIN, MASS_CHANGE,
+    SAMPLE_MIN, STATEMENT_GAP, is_nearly_all,
 };
-use crate::activity::{Mark, MarkId, Millis, PAUSE, Span, distinct_documents, millis};
-use crate::change_set::Writer;
+use crate::activity::{Mark, MarkId, Span, distinct_documents};
+use crate::sessions::Writer;
+use crate::time::{Millis, PAUSE, millis};
 
 /// The log-likelihood ratio of the two rates from which a burst is distinct. Five changes at once reach it.
 const DISTINCT_SCORE: f64 = 8.0;
 /// A session that does nothing else makes a burst if it changes at least this many documents.
 const SCRIPT_DOCUMENTS_MIN: u64 = 20;
+/// Changes have ended if others go on for this long. One write after a silence counts as a `PAUSE`, and is not enough.
+const ENDED_AFTER: Millis = 2 * PAUSE;
 
 /// Changes of one kind that came closer together than its others.
 pub(super) struct Burst {
@@ -69,7 +73,8 @@ impl Precedents<'_> {
         };
 
         let mut segments = self.script_segments(series_id, &marks);
-        segments.extend(self.scans(series_id, &marks).into_iter().map(|range| Segment {
+        let ranges = [self.scans(series_id, &marks), self.floods(series_id, &marks)];
+        segments.extend(ranges.into_iter().flatten().map(|range| Segment {
             range,
             is_distinct: true,
         }));
@@ -102,9 +107,26 @@ impl Precedents<'_> {
     pub fn is_traffic(&self, series_id: usize, marks: &[&Mark]) -> bool {
         let span = Span::of(marks.iter().copied());
         let seconds = Vec::from_iter(marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()));
-        // Traffic lasts, so it has changes in many different seconds.
-        if seconds.len() as Millis * 1000 <= PAUSE {
+        let lacks_history = self.lacks_history(&span);
+
+        // Traffic lasts, so it has changes in many different seconds. Without a history, a few small statements may be all of it.
+        let kind = &self.activity.series[series_id].kind;
+        let is_small = |second: &&[&Mark]| {
+            let count = Span::of(second.iter().copied()).count;
+            count < LARGE_CHANGE && 2 * count < self.activity.size(&kind.namespace, span.first)
+        };
+        let may_recur = || lacks_history && span.duration() > PAUSE && seconds.iter().all(is_small);
+        let lasts = seconds.len() as Millis * 1000 > PAUSE || may_recur();
+        if !lasts {
             return false;
+        }
+
+        // Without enough history, being new means nothing. It is no application only if it has the speed of a statement, or
+        // if it has ended while the others went on.
+        let has_ended = self.is_young(span.begin) && self.has_ended(series_id, &span);
+        if lacks_history && !has_ended {
+            let has_speed_of_statement = span.duration() <= BULK_GAP * span.count as Millis;
+            return !has_speed_of_statement || !is_one_pass(marks) || kind.has_session;
         }
 
         let scans = self.scans(series_id, marks);
@@ -115,22 +137,21 @@ impl Precedents<'_> {
             return false;
         }
 
-        let began_with_history = span.begin - millis(self.activity.begin) <= 1000;
-        if began_with_history || (!is_bulk(marks) && revisits_documents(marks)) {
+        if !is_bulk(marks) && revisits_documents(marks) {
             return true;
         }
 
-        // A history of that length would have shown such traffic before.
-        if span.duration().max(BATCH_PAUSE) <= self.active_time_before(span.begin) {
+        // Traffic would have gone on, and a history of that length would have shown it before.
+        if has_ended || span.duration().max(BATCH_PAUSE) <= self.active_time_before(span.begin) {
             return false;
         }
 
-        // The history is too short for a comparison. The changes count as traffic unless they look mechanical in three quarters
-        // of their seconds, and are at least an eighth of all changes of that time.
+        // Hardly anybody has written before, so there is no comparison. The changes count as traffic unless they look
+        // mechanical in three quarters of their seconds, and are at least an eighth of all changes of that time.
         let all_changes: u64 = (0..self.activity.series.len())
             .map(|other| self.count_during(other, &span))
             .sum();
-        let is_insert = self.activity.series[series_id].kind.operation == Operation::Insert;
+        let is_insert = kind.operation == Operation::Insert;
         let is_mechanical = |second: &[&Mark]| {
             // A customer's write amid those of a script breaks the order once.
             let id_ascents: u64 = second.iter().map(|mark| u64::from(mark.id_ascents)).sum();
@@ -141,6 +162,29 @@ impl Precedents<'_> {
         };
         let mechanical = seconds.iter().filter(|second| is_mechanical(second)).count();
         4 * mechanical < 3 * seconds.len() || 8 * span.count < all_changes
+    }
+
+    /// Whether many changes began after the history did, and fell far below their rate while other work went on.
+    fn has_ended(&self, series_id: usize, span: &Span) -> bool {
+        let after = Span {
+            begin: span.end + 1,
+            end: span.end + ENDED_AFTER,
+            ..*span
+        };
+        let count_at_same_rate = span.count as f64 * ENDED_AFTER as f64 / span.duration().max(1) as f64;
+
+        // A pause after a few statements shows nothing.
+        let was_continuous = || {
+            let series = &self.activity.series[series_id];
+            let marks = &series.marks[series.during(span)];
+            marks.windows(2).all(|pair| pair[1].begin - pair[0].end <= PAUSE)
+        };
+
+        span.count >= SCRIPT_DOCUMENTS_MIN
+            && was_continuous()
+            && span.begin - millis(self.activity.begin) > MARGIN
+            && self.active_time_after(span.end) >= ENDED_AFTER
+            && BURST_FACTOR * self.count_during(series_id, &after) as f64 <= count_at_same_rate
     }
 
     /// Finds long statements such as `updateMany`, as ranges of `marks`. Such a statement changes each existing document once. It
@@ -169,17 +213,13 @@ impl Precedents<'_> {
             if span.count < LARGE_CHANGE || span.duration() <= PAUSE || spurts.len() < SAMPLE_MIN {
                 continue;
             }
-            let is_one_pass = is_nearly_all(distinct_documents(scan_marks.iter().copied()), span.count)
-                && scan_marks
-                    .iter()
-                    .all(|mark| mark.inserted_second <= span.first.seconds());
 
             // A job that takes a batch now and then looks the same, but has been running since the history began.
             let stalls = spurts.windows(2).map(|pair| stall(pair[0], pair[1]));
             let history_before = span.begin - millis(self.activity.begin);
             let has_clear_start = stalls.max().is_none_or(|longest| history_before > 2 * longest);
             let covers_half_collection = || 2 * span.count >= self.activity.size(&kind.namespace, span.first);
-            if is_one_pass && (has_clear_start || covers_half_collection()) {
+            if is_one_pass(&scan_marks) && (has_clear_start || covers_half_collection()) {
                 found.push(range);
             }
         }
@@ -216,6 +256,13 @@ impl Precedents<'_> {
         }
         found
     }
+}
+
+/// Whether changes reach each document once, and only those that existed before the first of them.
+fn is_one_pass(marks: &[&Mark]) -> bool {
+    let span = Span::of(marks.iter().copied());
+    is_nearly_all(distinct_documents(marks.iter().copied()), span.count)
+        && marks.iter().all(|mark| mark.inserted_second <= span.first.seconds())
 }
 
 /// Whether more than a third of the changes return to an earlier document. An application does that, while a script changes each

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use headwater_model::{Namespace, Ts};
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
 use super::precedent::{Frequency, Precedents};
 use super::suspects::Suspect;
-use super::thresholds::BATCH_PAUSE;
-use crate::activity::{MarkId, Millis, millis};
+use super::thresholds::{BATCH_PAUSE, MASS_CHANGE};
+use crate::activity::MarkId;
+use crate::time::{Millis, millis};
 
 /// Changes of definitions are ordinary work if they go on for longer than this, and for longer than the history before them.
 const CONTINUOUS_WORK_TIME: Millis = 300_000;
@@ -91,8 +93,46 @@ impl<'a> Precedents<'a> {
             Operation::DropIndex => !activity
                 .mark_ids_of(&kind.namespace, Operation::CreateIndex)
                 .any(rebuilds),
-            Operation::Drop | Operation::Rename | Operation::Modify => !definition.is_temporary,
+            Operation::CreateIndex => definition.sets_expiry && self.has_hastened_many(mark_id),
+            Operation::Drop => !definition.is_temporary && !self.drops_nothing(mark_id),
+            Operation::Rename | Operation::Modify => !definition.is_temporary,
             _ => false,
         }
+    }
+
+    /// Whether a new TTL index has deleted many documents that were there before it.
+    fn has_hastened_many(&self, index: MarkId) -> bool {
+        let deletions = self.expiries_after(&self.new_suspect(vec![index], Vec::new()));
+        let hastened = self.activity.marks(&deletions).map(|mark| u64::from(mark.hastened));
+        hastened.sum::<u64>() >= MASS_CHANGE
+    }
+
+    /// Whether a drop takes only what no user has written: an empty collection that is new, or that `$out` fills or has filled.
+    fn drops_nothing(&self, drop: MarkId) -> bool {
+        let activity = self.activity;
+        let name = &activity.kind(drop).namespace;
+        let at = activity.mark(drop).first;
+        if activity.dropped_database(drop).is_some() || activity.had_own_documents(name, at) {
+            return false;
+        }
+
+        let results = activity.renames_to(name).map(|(filled, _)| filled);
+        let Some(filled) = results.filter(|filled| *filled <= at).max() else {
+            return activity.created(name, at).is_some();
+        };
+
+        // The drop of an older collection may have taken the source of the result.
+        let drops = activity
+            .series
+            .iter()
+            .filter(|series| series.kind.operation == Operation::Drop);
+        let mut older =
+            drops.filter(|series| series.kind.namespace != *name && !self.is_new(&series.kind.namespace, at));
+        !older.any(|series| series.marks.iter().any(|mark| (filled..at).contains(&mark.first)))
+    }
+
+    /// Whether the history shows how a collection came to be, up to a position.
+    fn is_new(&self, name: &Namespace, until: Ts) -> bool {
+        self.activity.created(name, until).is_some() || self.activity.renames_to(name).any(|(at, _)| at <= until)
     }
 }

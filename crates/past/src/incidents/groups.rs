@@ -1,9 +1,9 @@
 //! Decides what belongs to an incident. Pure.
 //!
-//! 1. Suspects that are parts of one action are linked, such as a `deleteMany` and the inserts that refill its collection.
-//! 2. Each set of linked suspects becomes a [`Group`]. It starts with the changes of its clearest suspects, the *leads*, and gains
-//!    the changes that a script, a loop, a reference, a session or a transaction ties to them.
-//! 3. Of groups that overlap, one is kept.
+//! 1. Suspects are linked if there is proof that one action made them, such as a shared transaction. Time links only drops.
+//! 2. Each set of linked suspects becomes a [`Group`]. It starts with the changes for which `evidence` speaks, and gains those that
+//!    a script, a reference, an expiry or a transaction ties to them.
+//! 3. Of groups that overlap, or that may be steps of one action, the clearest is kept. The others are among its left rows.
 //!
 //! Selecting too much takes back good writes, while a left row only asks the user. So whatever is in doubt becomes a left row.
 //! The header of `incidents` defines the terms.
@@ -11,33 +11,22 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_protocol::incidents::Harm;
+use headwater_protocol::incidents::{Evidence, Harm};
 use headwater_protocol::past::Operation;
 
 use super::bursts::Burst;
+use super::evidence::Members;
 use super::harm::is_queue;
-use super::precedent::{Frequency, Precedents, is_negligible};
+use super::precedent::{Frequency, Precedents};
 use super::sets::connected_sets;
 use super::steps::Tie;
 use super::suspects::Suspect;
-use super::thresholds::{MARGIN, SAMPLE_MIN, TTL_DELAY, is_nearly_all};
-use crate::activity::{MarkId, MarkIds, Millis, PAUSE, Span, distinct_documents, millis};
-use crate::change_set::Writer;
-use crate::kind::are_related;
+use super::thresholds::{MARGIN, TTL_DELAY};
+use crate::activity::{Mark, MarkId, MarkIds, Span, distinct_documents};
+use crate::time::{Millis, PAUSE, millis};
 
 /// Jobs drop what they have created within this time.
 const SHORT_LIFETIME: Millis = 600_000;
-
-/// The changes that have been found to belong to an incident.
-#[derive(Default)]
-pub(super) struct Members {
-    /// The changes that certainly belong. The id of the incident is made from them.
-    pub certain: MarkIds,
-    /// The changes that may belong. They become left rows, unless they are selected after all.
-    pub doubtful: MarkIds,
-    /// Doubtful changes that are already grouped into rows.
-    pub doubtful_rows: Vec<MarkIds>,
-}
 
 /// The changes of one incident.
 pub(super) struct Group<'a> {
@@ -46,7 +35,7 @@ pub(super) struct Group<'a> {
     /// Whether many of its changes are ordinary ones that cannot be separated from the rest.
     pub is_blurred: bool,
     pub members: Members,
-    /// The time of its suspects, with the rest of their loop or cascade.
+    /// The time of its suspects, with the rest of their loop or cascade. Later expiry lies beyond it.
     pub time: Span,
     /// The certain members, and the rest of their transactions.
     pub selected: MarkIds,
@@ -63,44 +52,39 @@ impl<'a> Precedents<'a> {
             TTL_DELAY,
             |a, b| self.are_linked(a, b),
         );
-
-        let mut groups = Vec::new();
         let all_suspects = Vec::from_iter(sets.iter().flatten());
         let blurred_bursts = bursts.iter().flatten().filter(|burst| burst.is_blurred);
         let blurred_starts = MarkIds::from_iter(blurred_bursts.map(|burst| burst.mark_ids[0]));
-        for mut group in sets
+
+        let built = sets
             .iter()
-            .filter_map(|suspects| self.build_group(suspects.clone(), &blurred_starts))
-        {
+            .filter_map(|set| self.build_group(set.clone(), &blurred_starts));
+        let mut candidates = Vec::from_iter(built);
+        candidates.sort_by_cached_key(|group| self.precedence(group));
+
+        let mut groups: Vec<Group<'a>> = Vec::new();
+        let mut taken = MarkIds::new();
+        for mut group in candidates {
+            if group.is_mostly(|mark_id| taken.contains(mark_id)) || groups.iter().any(|first| first.leaves(&group)) {
+                continue;
+            }
+            taken.extend(&group.selected);
             group.left = self.left_rows(&group, &all_suspects, bursts);
             groups.push(group);
         }
-
-        self.without_overlaps(groups)
+        groups
     }
 
-    /// Groups overlap if their suspects share transactions or a session. This keeps the gravest and clearest group, and drops one
-    /// whose suspects are mostly taken already.
-    fn without_overlaps(&self, mut groups: Vec<Group<'a>>) -> Vec<Group<'a>> {
-        groups.sort_by_cached_key(|group| {
-            let is_free_of_traffic = group.suspects.iter().all(|suspect| self.is_free_of_traffic(suspect));
-            let size = group.selected.len() as i64;
-            // Without traffic, the largest group is the most complete. With traffic, the smallest risks the fewest good writes.
-            let size_order = if is_free_of_traffic { -size } else { size };
-            (group.harm, !is_free_of_traffic, size_order)
-        });
+    /// The key by which the gravest and clearest group comes first.
+    fn precedence(&self, group: &Group<'a>) -> impl Ord + use<> {
+        let has_traffic = group.suspects.iter().any(|suspect| !self.is_free_of_traffic(suspect));
+        let is_risky = has_traffic && group.members.are_guessed();
+        let is_counter = group.suspects.iter().all(|suspect| self.repeats_documents(suspect));
 
-        let mut taken = MarkIds::new();
-        groups.retain(|group| {
-            let suspect_marks = || group.suspects.iter().flat_map(|suspect| &suspect.mark_ids);
-            let taken_count = suspect_marks().filter(|mark_id| taken.contains(mark_id)).count();
-            let is_new = 2 * taken_count <= suspect_marks().count();
-            if is_new {
-                taken.extend(&group.selected);
-            }
-            is_new
-        });
-        groups
+        // The largest group is the most complete. But if they may have traffic, the smallest risks the fewest good writes.
+        let weight = self.weight_of_group(group) as i64;
+        let size_order = if is_risky { weight } else { -weight };
+        (group.harm, group.is_blurred, is_risky, is_counter, size_order)
     }
 
     /// Whether two suspects are parts of one action.
@@ -112,84 +96,68 @@ impl<'a> Precedents<'a> {
 
         let database = activity.dropped_database(earlier.mark_ids[0]);
         let is_same_database_drop = database.is_some() && database == activity.dropped_database(later.mark_ids[0]);
-        let is_same_collection = earlier.kind.namespace == later.kind.namespace;
-        let can_cause_expiry = matches!(earlier.kind.operation, Operation::Update | Operation::Modify);
-        let caused_expiry = is_same_collection && can_cause_expiry && self.is_early_expiry(later);
-        if is_same_database_drop || caused_expiry || self.are_of_one_loop(earlier, later) {
+        if is_same_database_drop || self.has_caused_expiry(earlier, later) {
             return true;
         }
 
-        match (earlier.kind.operation, later.kind.operation) {
-            (Operation::Insert, Operation::Insert) => {
-                share_session(earlier, later)
-                    && earlier.span.gap(&later.span) <= MARGIN
-                    && self.is_free_of_traffic(earlier)
-                    && self.is_free_of_traffic(later)
-            }
-            (Operation::Insert, _) => self.inserts_belong_to(earlier, later),
-            (_, Operation::Insert) => self.inserts_belong_to(later, earlier),
-            _ => self.are_consecutive_steps(earlier, later),
+        let is_of_definitions = !earlier.kind.changes_documents() && !later.kind.changes_documents();
+        match earlier.span.gap(&later.span) {
+            gap if gap > PAUSE => false,
+            // The undo of a drop takes back no write, so a guess can cost none.
+            _ if is_of_definitions => self.drops_new_collection(earlier) == self.drops_new_collection(later),
+            _ => self.share_transactions(earlier, later) || self.share_script(earlier, later),
         }
     }
 
-    /// Whether two suspects, neither of which inserts, follow each other closely and do the same work or have the same author.
-    fn are_consecutive_steps(&self, earlier: &Suspect<'a>, later: &Suspect<'a>) -> bool {
-        // A suspect that destroys nothing is only linked to an action right beside it.
-        let are_grave = [earlier, later]
-            .iter()
-            .all(|suspect| suspect.harm == Some(Harm::Destruction));
-        let max_gap = if are_grave { PAUSE } else { MARGIN };
-        let is_repetition = earlier.kind == later.kind && earlier.kind.changes_documents();
-        if earlier.span.gap(&later.span) > max_gap || is_repetition {
-            return false;
-        }
-
-        let is_same_work =
-            earlier.kind.is_sibling_of(later.kind) && are_related(&earlier.kind.fields, &later.kind.fields);
-        let lack_sessions = !earlier.kind.has_session && !later.kind.has_session;
-        let are_statements =
-            earlier.is_bulk && later.is_bulk && self.drops_new_collection(earlier) == self.drops_new_collection(later);
-        let are_free_of_traffic = self.is_free_of_traffic(earlier) && self.is_free_of_traffic(later);
-        let seem_one_client = lack_sessions && (are_statements || run_together(earlier, later));
-        let have_same_author = share_session(earlier, later) || seem_one_client;
-        (are_grave && is_same_work) || (are_free_of_traffic && have_same_author)
+    /// Whether the transactions of one suspect made most of the other.
+    fn share_transactions(&self, suspect: &Suspect<'a>, other: &Suspect<'a>) -> bool {
+        let [own, theirs] = [suspect, other].map(|one| {
+            let marks = self.activity.marks(&one.mark_ids);
+            BTreeSet::from_iter(marks.filter_map(Mark::transaction))
+        });
+        2 * own.intersection(&theirs).count() > own.len().min(theirs.len())
     }
 
-    /// Whether two suspects begin and end together, and take turns in between.
-    fn are_of_one_loop(&self, suspect: &Suspect<'a>, other: &Suspect<'a>) -> bool {
-        if !run_together(suspect, other) || !self.knows_traffic(&suspect.span.join(other.span)) {
-            return false;
-        }
-
-        // A turn is a gap between the changes of `other` in which `suspect` has a change.
-        let theirs = self.marks(&other.mark_ids);
-        let own = self.activity.marks(&suspect.mark_ids);
-        let turns = BTreeSet::from_iter(own.map(|mark| theirs.partition_point(|their| their.first < mark.first)));
-        turns.len() >= SAMPLE_MIN
+    /// Whether only the sessions of one script made both suspects.
+    fn share_script(&self, earlier: &Suspect<'a>, later: &Suspect<'a>) -> bool {
+        let sessions = &earlier.writers | &later.writers;
+        !earlier.writers.is_disjoint(&later.writers)
+            && self.scripts(&sessions, &earlier.span.join(later.span)) == sessions
     }
 
-    /// Whether `inserts` refill what `other` has emptied, or alternate with its changes.
-    fn inserts_belong_to(&self, inserts: &Suspect<'a>, other: &Suspect<'a>) -> bool {
-        let refills = inserts.kind.namespace == other.kind.namespace
-            && matches!(other.kind.operation, Operation::Delete | Operation::Drop)
-            && inserts.span.first > other.span.first
-            && inserts.span.gap(&other.span) <= PAUSE;
-        let alternates = run_together(inserts, other) && !inserts.writers.is_disjoint(&other.writers);
-        (refills || alternates) && self.is_free_of_traffic(inserts)
+    /// Whether a TTL index made most of `deletions`, because of a date or a rule that `cause` has set.
+    fn has_caused_expiry(&self, cause: &Suspect<'a>, deletions: &Suspect<'a>) -> bool {
+        let is_caused = |mark_id: &&MarkId| self.activity.expired_because_of(**mark_id, &cause.mark_ids);
+        cause.kind.namespace == deletions.kind.namespace
+            && can_cause_expiry(cause)
+            && 2 * self.activity.span(deletions.mark_ids.iter().filter(is_caused)).count > deletions.span.count
+    }
+
+    /// The deletions that a TTL index made because of a suspect, in however many passes.
+    pub fn expiries_after(&self, cause: &Suspect<'_>) -> Vec<MarkId> {
+        if !can_cause_expiry(cause) {
+            return Vec::new();
+        }
+
+        let activity = self.activity;
+        let deletions = activity.mark_ids_of(&cause.kind.namespace, Operation::Delete);
+        Vec::from_iter(deletions.filter(|mark_id| {
+            activity.expired_because_of(*mark_id, &cause.mark_ids)
+                && activity.is_uncut(cause.span.first, activity.mark(*mark_id).first)
+        }))
     }
 
     /// Whether no ordinary write can be expected among the changes of a suspect.
     fn is_free_of_traffic(&self, suspect: &Suspect<'_>) -> bool {
-        suspect.is_bulk || self.frequency_of_kind(suspect.mark_ids[0].series, suspect.span.begin) != Frequency::Usual
+        let first = suspect.mark_ids[0];
+        let is_rare_kind = || self.frequency_of_kind(first.series, suspect.span.begin) != Frequency::Usual;
+        suspect.is_bulk || (is_rare_kind() && !self.is_of_unknown_application(self.activity.mark(first)))
     }
 
-    /// Whether a TTL index made most of the deletions, because of a new date or rule.
-    fn is_early_expiry(&self, suspect: &Suspect<'_>) -> bool {
-        let hastened = self
-            .activity
-            .marks(&suspect.mark_ids)
-            .map(|mark| u64::from(mark.hastened));
-        2 * hastened.sum::<u64>() > suspect.span.count
+    /// Many sorts of requests share a counter or a lock, while the subject of a loop has one change for each document.
+    fn repeats_documents(&self, suspect: &Suspect<'_>) -> bool {
+        suspect.kind.changes_documents()
+            && 2 * distinct_documents(self.activity.marks(&suspect.mark_ids)) <= suspect.span.count
     }
 
     /// Whether a suspect is the drop of a new collection, which is often a job's.
@@ -200,59 +168,58 @@ impl<'a> Precedents<'a> {
             && created.is_some_and(|created| suspect.span.begin - millis(created) <= SHORT_LIFETIME)
     }
 
-    /// The *leads*: the suspects whose changes are all included, the longest first. If a loop makes several kinds of change that
-    /// traffic makes too, only the clearest is a lead. Its steps then separate the loop's other changes from the traffic.
-    fn leads<'s>(&self, suspects: &'s [Suspect<'a>]) -> Vec<&'s Suspect<'a>> {
-        let is_clear = |suspect: &Suspect<'_>| {
-            let first = self.activity.mark(suspect.mark_ids[0]);
-            let is_surely_free = || self.is_free_of_traffic(suspect) && !self.is_of_unknown_application(first);
-            suspect.is_bulk || is_surely_free()
-        };
-        // Many sorts of requests share a counter or a lock, while the subject of a loop has one change for each document.
-        let repeats_documents = |suspect: &Suspect<'_>| {
-            2 * distinct_documents(self.activity.marks(&suspect.mark_ids)) <= suspect.span.count
-        };
+    /// The members of linked suspects, the clearest first. Where earlier ones have decided about the transactions of a suspect,
+    /// its guesses add no further ones.
+    fn weigh_all(&self, suspects: &[Suspect<'a>]) -> Members {
+        let mut weighed = Vec::from_iter(suspects.iter().map(|suspect| (suspect, self.weigh(suspect))));
+        weighed.sort_by_cached_key(|(suspect, own)| {
+            let has_traffic = !self.is_free_of_traffic(suspect);
+            (
+                own.are_guessed(),
+                has_traffic,
+                self.repeats_documents(suspect),
+                Reverse(suspect.span.count),
+            )
+        });
 
-        let mut all = Vec::from_iter(suspects);
-        all.sort_by_cached_key(|suspect| (!is_clear(suspect), repeats_documents(suspect), suspect.span.count));
-
-        let mut leads: Vec<&Suspect<'a>> = Vec::new();
-        for suspect in all {
-            if is_clear(suspect) || !leads.iter().any(|lead| self.are_of_one_loop(lead, suspect)) {
-                leads.push(suspect);
+        let mut members = Members::default();
+        let mut decided = BTreeSet::new();
+        for (suspect, own) in weighed {
+            let transactions = self.activity.marks(&suspect.mark_ids).filter_map(Mark::transaction);
+            let is_decided = 2 * transactions.filter(|id| decided.contains(id)).count() > suspect.mark_ids.len();
+            if !is_decided {
+                decided.extend(self.activity.marks(own.certain()).filter_map(Mark::transaction));
             }
+            members.absorb(own, !is_decided);
         }
-        leads.sort_by_key(|suspect| Reverse(suspect.mark_ids.len()));
-        leads
+        members
     }
 
     /// Builds the group of linked suspects, with the related changes that do not stand out by themselves. Returns `None` if no
     /// suspect does harm, or if they are the work of a queue. `blurred_starts` has the first mark of each blurred burst.
     fn build_group(&self, suspects: Vec<Suspect<'a>>, blurred_starts: &MarkIds) -> Option<Group<'a>> {
-        let activity = self.activity;
         let harm = suspects.iter().filter_map(|suspect| suspect.harm).min()?;
-
-        let leads = self.leads(&suspects);
-        let mut members = Members::default();
-        members
-            .certain
-            .extend(leads.iter().flat_map(|suspect| &suspect.mark_ids));
-        let is_blurred = !members.certain.is_disjoint(blurred_starts);
+        let mut members = self.weigh_all(&suspects);
+        let mut mark_ids = suspects.iter().flat_map(|suspect| &suspect.mark_ids);
+        let is_blurred = members.are_guessed() && mark_ids.any(|mark_id| blurred_starts.contains(mark_id));
 
         // The strongest evidence comes first, because steps and references skip the kinds that have members already.
         self.follow_scripts(&mut members);
-        self.follow_steps(&leads, Tie::Reference, &mut members);
-        self.follow_steps(&leads, Tie::Session, &mut members);
+        self.follow_steps(&suspects, Tie::Reference, &mut members);
         self.follow_references(&mut members);
-        self.follow_steps(&leads, Tie::Time, &mut members);
-        self.add_unexplained_suspects(&suspects, &mut members.certain);
+        self.follow_steps(&suspects, Tie::Session, &mut members);
+        self.follow_steps(&suspects, Tie::Time, &mut members);
+        members.select(self.replacing_renames(&suspects), Evidence::Command);
 
-        let time = activity.span(&members.certain);
-        self.add_by_session(&suspects, &time, &mut members.certain);
-        members.certain.extend(self.causes(&suspects));
+        let time = self.activity.span(members.certain());
+        for suspect in &suspects {
+            members.select(self.expiries_after(suspect), Evidence::Expiry);
+        }
 
         // What a worker adds while it empties its queue is ordinary work too.
-        if harm == Harm::Addition && self.has_queue(&members.certain) {
+        let has_queue =
+            || self.has_queue(members.certain()) || members.doubtful_rows.iter().any(|row| self.has_queue(row));
+        if harm == Harm::Addition && has_queue() {
             return None;
         }
 
@@ -261,48 +228,10 @@ impl<'a> Precedents<'a> {
             harm,
             is_blurred,
             time,
-            selected: self.with_transactions(&members.certain),
+            selected: self.with_transactions(members.certain()),
             members,
             left: Vec::new(),
         })
-    }
-
-    /// Adds all changes of each suspect that no pattern has explained, if traffic has hardly had the time to add to it.
-    fn add_unexplained_suspects(&self, suspects: &[Suspect<'a>], certain: &mut MarkIds) {
-        for suspect in suspects {
-            let explained = suspect
-                .mark_ids
-                .iter()
-                .filter(|mark_id| certain.contains(mark_id))
-                .count();
-            if is_nearly_all(explained as u64, suspect.mark_ids.len() as u64) {
-                continue;
-            }
-
-            let traffic = self.expected_traffic(suspect.mark_ids[0].series, &suspect.span);
-            if is_negligible(traffic, suspect.span.count) {
-                certain.extend(&suspect.mark_ids);
-            }
-        }
-    }
-
-    /// Adds the rare changes that the sessions of an incident made around its `time`, and the inserts between its deletions.
-    fn add_by_session(&self, suspects: &[Suspect<'a>], time: &Span, certain: &mut MarkIds) {
-        let activity = self.activity;
-        let window = time.widened(MARGIN);
-        let mut sessions = BTreeSet::from_iter(activity.marks(certain.iter()).map(|mark| mark.writer));
-        sessions.retain(|writer| writer.is_one_session());
-        let application_sessions = self.application_sessions(&sessions, certain, &window);
-
-        for mark_id in self.changes_during(&window).into_values().flatten() {
-            let writer = activity.mark(mark_id).writer;
-            let belongs_by_session = sessions.contains(&writer)
-                && self.is_rare(mark_id, time, &window, application_sessions.contains(&writer))
-                && !self.is_victim(mark_id, suspects);
-            if belongs_by_session || self.is_between_deletions(mark_id, suspects) {
-                certain.insert(mark_id);
-            }
-        }
     }
 
     /// Some changes, and the rest of their transactions.
@@ -348,66 +277,8 @@ impl<'a> Precedents<'a> {
         })
     }
 
-    /// The `sessions` that belong to an application: they made usual changes outside the incident before `window` ended.
-    fn application_sessions(&self, sessions: &BTreeSet<Writer>, incident: &MarkIds, window: &Span) -> BTreeSet<Writer> {
-        let mut found = BTreeSet::new();
-        for (series_id, series) in self.activity.series.iter().enumerate() {
-            if !series.kind.has_session || self.frequency_of_kind(series_id, window.begin) != Frequency::Usual {
-                continue;
-            }
-            for index in (0..series.during(window).end).rev() {
-                if found.len() == sessions.len() {
-                    return found;
-                }
-
-                let mark = &series.marks[index];
-                let mark_id = MarkId {
-                    series: series_id,
-                    mark: index,
-                };
-                // A transaction in the window may turn out to be a part of the incident.
-                let may_belong = mark.is_transaction && mark.begin >= window.begin;
-                if sessions.contains(&mark.writer) && !may_belong && !incident.contains(&mark_id) {
-                    found.insert(mark.writer);
-                }
-            }
-        }
-        found
-    }
-
-    /// Whether a change inserted documents before suspects damaged their collection. To undo such an insert would delete the very
-    /// documents that the user wants back.
-    fn is_victim(&self, mark_id: MarkId, suspects: &[Suspect<'a>]) -> bool {
-        let kind = self.activity.kind(mark_id);
-        let damage = suspects.iter().find(|suspect| suspect.kind.namespace == kind.namespace);
-        kind.operation == Operation::Insert
-            && damage.is_some_and(|suspect| self.activity.mark(mark_id).last < suspect.span.first)
-    }
-
-    /// Whether a change is an insert of an action that inserts and deletes in turns, as a test suite does. If only the deletions
-    /// were undone, the documents of those inserts would come back.
-    fn is_between_deletions(&self, mark_id: MarkId, suspects: &[Suspect<'a>]) -> bool {
-        let kind = self.activity.kind(mark_id);
-        let series = &self.activity.series[mark_id.series];
-        // The first change of this kind since the incident began, or this one if it is earlier.
-        let earlier = series.marks.partition_point(|mark| mark.first < suspects[0].span.first);
-        let first_insert = &series.marks[earlier.min(mark_id.mark)];
-
-        // The deletions must surround that insert, and remove a document that was inserted no earlier.
-        kind.operation == Operation::Insert
-            && self.frequency_of_kind(mark_id.series, suspects[0].span.begin) != Frequency::Usual
-            && suspects.iter().any(|suspect| {
-                suspect.kind.namespace == kind.namespace
-                    && suspect.kind.operation == Operation::Delete
-                    && suspect.span.first < first_insert.first
-                    && first_insert.last < suspect.span.last
-                    && suspect.newest_insert_second >= first_insert.first.seconds()
-                    && self.activity.mark(mark_id).writer == first_insert.writer
-            })
-    }
-
-    /// The changes of definitions that caused suspects: a rename that replaced a collection, and a new TTL index.
-    fn causes(&self, suspects: &[Suspect<'a>]) -> Vec<MarkId> {
+    /// The renames that made the drops among some suspects, by replacing their collections.
+    fn replacing_renames(&self, suspects: &[Suspect<'a>]) -> Vec<MarkId> {
         let activity = self.activity;
         let drops = suspects
             .iter()
@@ -420,16 +291,6 @@ impl<'a> Precedents<'a> {
                 let replacing = (0..series.marks.len()).filter(|mark| drops.contains(&series.marks[*mark].first));
                 found.extend(activity.client_mark_ids(series_id, replacing));
             }
-        }
-
-        for deletions in suspects.iter().filter(|suspect| self.is_early_expiry(suspect)) {
-            let indexes = activity.mark_ids_of(&deletions.kind.namespace, Operation::CreateIndex);
-            found.extend(indexes.filter(|mark_id| {
-                let mark = activity.mark(*mark_id);
-                (0..=TTL_DELAY).contains(&(deletions.span.begin - mark.begin))
-                    && mark.first > activity.since
-                    && activity.definition(*mark_id).is_some_and(|index| index.sets_expiry)
-            }));
         }
         found
     }
@@ -458,17 +319,35 @@ impl<'a> Precedents<'a> {
     }
 }
 
-fn share_session(suspect: &Suspect<'_>, other: &Suspect<'_>) -> bool {
-    suspect
-        .writers
-        .intersection(&other.writers)
-        .any(|writer| writer.is_one_session())
+impl Group<'_> {
+    /// Whether most changes of its suspects meet a condition.
+    fn is_mostly(&self, condition: impl Fn(&MarkId) -> bool) -> bool {
+        let mark_ids = || self.suspects.iter().flat_map(|suspect| &suspect.mark_ids);
+        2 * mark_ids().filter(|mark_id| condition(mark_id)).count() > mark_ids().count()
+    }
+
+    /// Whether another group is among the left rows, and may be a step of the same action. It then needs no incident of its own.
+    fn leaves(&self, other: &Group<'_>) -> bool {
+        let are_statements = self
+            .suspects
+            .iter()
+            .chain(&other.suspects)
+            .all(|suspect| suspect.is_bulk);
+        let is_adjacent = are_statements && self.time.gap(&other.time) <= PAUSE;
+        let is_left =
+            |mark_id: &MarkId| self.selected.contains(mark_id) || self.left.iter().any(|row| row.contains(mark_id));
+        (is_adjacent || run_together(&self.time, &other.time)) && other.is_mostly(is_left)
+    }
 }
 
-/// Whether two suspects begin and end together, as the steps of one loop do.
-fn run_together(suspect: &Suspect<'_>, other: &Suspect<'_>) -> bool {
-    let overlap = suspect.span.first < other.span.last && other.span.first < suspect.span.last;
-    overlap
-        && (suspect.span.begin - other.span.begin).abs() <= MARGIN
-        && (suspect.span.end - other.span.end).abs() <= MARGIN
+fn can_cause_expiry(suspect: &Suspect<'_>) -> bool {
+    matches!(
+        suspect.kind.operation,
+        Operation::Update | Operation::Modify | Operation::CreateIndex
+    )
+}
+
+/// Whether two spans begin and end together, as the steps of one loop do.
+fn run_together(span: &Span, other: &Span) -> bool {
+    (span.begin - other.begin).abs() <= MARGIN && (span.end - other.end).abs() <= MARGIN
 }

@@ -10,9 +10,10 @@ use super::bursts::{is_bulk, is_evenly_paced, is_in_id_order};
 use super::precedent::Precedents;
 use super::suspects::Suspect;
 use super::thresholds::{BULK_GAP, LARGE_CHANGE, MARGIN, MASS_CHANGE, is_nearly_all};
-use crate::activity::{Mark, Millis, PAUSE, Series, Span, distinct_documents};
-use crate::change_set::Writer;
+use crate::activity::{Mark, Series, Span, distinct_documents};
 use crate::kind::WHOLE;
+use crate::sessions::Writer;
+use crate::time::{Millis, PAUSE};
 
 /// A change is *wide* if it reaches at least one in this many documents of its collection.
 const WIDE_ONE_IN: u64 = 20;
@@ -56,7 +57,8 @@ impl Precedents<'_> {
         }
 
         let is_wide = changed * WIDE_ONE_IN >= collection_size;
-        let is_by_hand = self.is_by_hand(suspect, &marks, changed);
+        let is_flood = self.is_flood(suspect.mark_ids[0].series, &marks);
+        let is_by_hand = !is_flood && self.is_by_hand(suspect, &marks, changed);
 
         // A few changes matter only if one action made them, in a small collection.
         if changed < MASS_CHANGE {
@@ -80,7 +82,12 @@ impl Precedents<'_> {
         let is_one_page = is_quick_page || changed < SHORT_LIST_SIZE;
         let is_routine = || is_one_page && self.writes_usual_values(suspect, &marks);
         let is_small = !is_wide && changed < LARGE_CHANGE;
-        if is_by_hand || is_routine() || is_small {
+        // A young history has not shown the small jobs of the application yet.
+        let may_be_job = changed < SHORT_LIST_SIZE
+            && 2 * changed < collection_size
+            && self.is_young(suspect.span.begin)
+            && self.active_time_before(suspect.span.begin) > PAUSE;
+        if is_by_hand || is_routine() || is_small || may_be_job {
             Assessment::Harmful(Harm::Small)
         } else {
             Assessment::Harmful(Harm::Destruction)

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::limits;
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
@@ -14,8 +15,9 @@ use super::groups::Group;
 use super::precedent::{Precedents, USUAL_TIMES};
 use super::suspects::Suspect;
 use super::thresholds::{BATCH_PAUSE, MARGIN, REQUEST_GAP, SAMPLE_MIN, STATEMENT_GAP, TTL_DELAY};
-use crate::activity::{MarkId, MarkIds, PAUSE, Span};
+use crate::activity::{MarkId, MarkIds, Span};
 use crate::kind::WHOLE;
+use crate::time::PAUSE;
 
 impl<'a> Precedents<'a> {
     /// The left rows of a group, the largest first. `suspects` and `bursts` are those of the whole search.
@@ -41,6 +43,10 @@ impl<'a> Precedents<'a> {
             rows.extend(self.split_into_rows(same_kind, &time, &bursts[same_kind[0].series]));
         }
         rows.sort_by_cached_key(|row| Reverse(self.activity.span(row).count));
+        if rows.len() > limits::SELECTED_ROWS_MAX {
+            let smallest = rows.split_off(limits::SELECTED_ROWS_MAX - 1);
+            rows.push(smallest.into_iter().flatten().collect());
+        }
         rows
     }
 
@@ -114,14 +120,23 @@ impl<'a> Precedents<'a> {
             }
         }
 
-        // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new.
+        // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new. In a short
+        // history much is new, so it must share a session too.
         let nearby = time.widened(PAUSE);
-        if self.active_time_before(nearby.begin) >= BATCH_PAUSE {
-            let new = self
-                .changes_during(&nearby)
-                .into_iter()
-                .filter(|(series_id, _)| self.marks_before(*series_id, nearby.begin).is_empty());
-            found.extend(new.flat_map(|(_, mark_ids)| mark_ids));
+        let is_established = self.has_established_traffic(nearby.begin);
+        let sessions = BTreeSet::from_iter(activity.marks(&group.selected).map(|mark| mark.writer));
+        let shares_session = |mark_id: &MarkId| {
+            let writer = activity.mark(*mark_id).writer;
+            writer.is_one_session() && sessions.contains(&writer)
+        };
+        for (series_id, mark_ids) in self.changes_during(&nearby) {
+            if self.marks_before(series_id, nearby.begin).is_empty() {
+                found.extend(
+                    mark_ids
+                        .into_iter()
+                        .filter(|mark_id| is_established || shares_session(mark_id)),
+                );
+            }
         }
 
         self.add_surprising(group, time, bursts, &mut found);

@@ -1,4 +1,4 @@
-//! Judges changes by the past of their own kind. This is the one definition of *rare* and *usual*. Pure.
+//! Judges changes by the past of their own kind. This is the one definition of *usual*. Pure.
 //!
 //! Most questions come down to `busy_windows`: how often has the series had this many changes in this short a time? For example,
 //! 90 deletions in two seconds are usual if three earlier windows of two seconds had 30 each, or if one did exactly an
@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::thresholds::{BATCH_PAUSE, MARGIN, MASS_CHANGE, SAMPLE_MIN};
-use crate::activity::{Activity, Cause, Mark, MarkId, Millis, PAUSE, Span, millis};
-use crate::change_set::{Writer, hash};
+use crate::activity::{Activity, Cause, Mark, MarkId, Span};
+use crate::hashing::hash;
+use crate::sessions::Writer;
+use crate::time::{Millis, PAUSE, millis};
 
 /// An earlier time is comparable if it had at least 1/N of the changes. Jobs and traffic vary about as much.
-const COMPARABLE_DIVISOR: u64 = 3;
+pub(super) const COMPARABLE_DIVISOR: u64 = 3;
 /// What has happened this many times before is usual. Two are not enough, since people try a wrong command twice.
 pub(super) const USUAL_TIMES: usize = 3;
 /// If a time is expected to have fewer ordinary writes than this, it is assumed to have none.
@@ -20,9 +22,6 @@ pub(super) const NEGLIGIBLE_WRITES: f64 = 0.02;
 const WINDOW_MIN: Millis = 1000;
 /// A number of changes is surprising if at most one in this many earlier windows had about as many.
 const SURPRISE_ONE_IN: Millis = 30;
-/// An application does something for the first time now and then. Such a change is only tied to an incident if the history is
-/// this many times as long as the two take together.
-const NOVELTY_FACTOR: Millis = 300;
 /// Long gaps fill more time than short ones. Between independent requests, the gap that prevails is this multiple of the mean.
 const LENGTH_BIAS: f64 = 1.68;
 /// Only this many marks before a burst are used to estimate its traffic, since a history can have thousands of bursts.
@@ -33,6 +32,8 @@ const SCHEDULE_PERIOD: Millis = 900_000;
 const SCHEDULE_SLACK: Millis = 20_000;
 /// The history shows what applications ordinarily do once it has this many marks.
 const KNOWN_APPLICATION_MARKS: usize = 100;
+/// For so long, a history has not even shown the jobs of every minute twice. People also begin a backup, and then their application.
+const YOUNG_HISTORY: Millis = 120_000;
 pub(super) const DAY: Millis = 86_400_000;
 /// A nightly job can begin this much earlier or later than the night before.
 pub(super) const NIGHTLY_SLACK: Millis = 600_000;
@@ -132,6 +133,26 @@ impl<'a> Precedents<'a> {
             .map_or(0, |(_, time)| *time)
     }
 
+    /// For how long clients were at work after a time.
+    pub fn active_time_after(&self, after: Millis) -> Millis {
+        self.active_time_before(Millis::MAX) - self.active_time_before(after)
+    }
+
+    /// Whether the history before a time is too short for the absence of a change to mean much.
+    pub fn is_young(&self, at: Millis) -> bool {
+        at - millis(self.activity.begin) < YOUNG_HISTORY
+    }
+
+    /// Whether the history is young, and too short to show the traffic in the time of a span.
+    pub fn lacks_history(&self, span: &Span) -> bool {
+        self.is_young(span.begin) && !self.knows_traffic(span)
+    }
+
+    /// Whether clients had been at work for so long before a time that a new kind or session means something.
+    pub fn has_established_traffic(&self, before: Millis) -> bool {
+        self.active_time_before(before) >= BATCH_PAUSE
+    }
+
     /// Whether the history before a span is long enough to show what the traffic of its time is.
     pub fn knows_traffic(&self, span: &Span) -> bool {
         self.active_time_before(span.begin) >= span.widened(MARGIN).duration().min(BATCH_PAUSE)
@@ -185,15 +206,6 @@ impl<'a> Precedents<'a> {
             before,
             busy_windows(self.marks_before(series_id, before), 1, WINDOW_MIN, PAUSE),
         )
-    }
-
-    /// Whether a change is rare beside an incident: the history before the incident's `window` has none of that kind. If an
-    /// application made it, the history must also be long enough to rule out chance; see [`NOVELTY_FACTOR`].
-    pub fn is_rare(&self, mark_id: MarkId, incident: &Span, window: &Span, is_of_application: bool) -> bool {
-        let both = incident.join(self.activity.span([&mark_id]));
-        let is_long_enough =
-            !is_of_application || self.active_time_before(window.begin) >= NOVELTY_FACTOR * both.duration();
-        is_long_enough && self.marks_before(mark_id.series, window.begin).is_empty()
     }
 
     /// Whether a series has seldom had as many changes as a span, in as short a time.

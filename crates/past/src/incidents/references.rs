@@ -8,12 +8,14 @@
 
 use std::collections::BTreeSet;
 
+use headwater_protocol::incidents::Evidence;
 use headwater_protocol::past::Operation;
 
-use super::groups::Members;
+use super::evidence::Members;
 use super::precedent::{Precedents, is_negligible};
 use super::thresholds::{MARGIN, STATEMENT_GAP};
-use crate::activity::{Content, MarkId, MarkIds, Millis, PAUSE, Span};
+use crate::activity::{Content, MarkId, MarkIds, Span};
+use crate::time::{Millis, PAUSE};
 
 /// Documents are merely popular if they had more than one earlier change for this many relatives.
 const POPULAR_ONE_IN: usize = 10;
@@ -77,12 +79,12 @@ impl Precedents<'_> {
     /// Adds the changes of related documents, and then those of their relatives. What chance can explain becomes doubtful.
     pub fn follow_references(&self, members: &mut Members) {
         let activity = self.activity;
-        let mut pending = Vec::from_iter(members.certain.iter().copied());
+        let mut pending = Vec::from_iter(members.certain().iter().copied());
         pending.retain(|mark_id| !activity.contents(*mark_id).is_empty());
 
         while !pending.is_empty() {
-            let window = activity.span(&members.certain).widened(MARGIN);
-            let others = self.changes_of_other_kinds(&members.certain, &window);
+            let window = activity.span(members.certain()).widened(MARGIN);
+            let others = self.changes_of_other_kinds(members.certain(), &window);
 
             let mut found = MarkIds::new();
             for same_kind in pending.chunk_by(|a, b| a.series == b.series) {
@@ -107,7 +109,7 @@ impl Precedents<'_> {
                 }
             }
 
-            members.certain.extend(&found);
+            members.select(found.iter().copied(), Evidence::Reference);
             pending = found.into_iter().collect();
         }
     }

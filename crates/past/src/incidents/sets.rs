@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::activity::{Millis, Span};
+use crate::activity::Span;
+use crate::time::Millis;
 
 /// An item is compared with at most this many earlier ones. The drops of thousands of collections still form a chain.
 const NEIGHBOURS: usize = 300;

@@ -12,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::bursts::{Burst, is_bulk, is_in_id_order};
 use super::precedent::{NEGLIGIBLE_WRITES, Precedents};
 use super::thresholds::{
-    BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, MARGIN, MASS_CHANGE, REQUEST_GAP, SAMPLE_MIN,
-    STATEMENT_GAP,
+    BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, MARGIN, MASS_CHANGE, REQUEST_GAP, STATEMENT_GAP,
 };
-use crate::activity::{Mark, MarkId, Millis, Span};
+use super::values::Part;
+use crate::activity::{Mark, MarkId, Span};
 use crate::kind::{Fingerprints, WHOLE};
+use crate::time::Millis;
 
 impl Precedents<'_> {
     /// Makes a burst of the marks of a segment, by taking the traffic out.
@@ -42,13 +43,14 @@ impl Precedents<'_> {
             burst: &mut burst,
         };
         sieve.keep_by_shape();
-        if sieve.keep_by_command() || sieve.keep_by_script() {
+        if sieve.keep_by_command() || sieve.keep_by_script() || sieve.keep_by_new_value() {
             return burst;
         }
 
         sieve.keep_by_date();
         let are_paths_known = sieve.keep_by_paths();
-        if sieve.keep_by_value() || sieve.is_one_scan() {
+        sieve.keep_by_usual_value();
+        if sieve.is_one_scan() {
             return burst;
         }
         sieve.keep_by_pace();
@@ -65,7 +67,12 @@ impl Precedents<'_> {
             .count_during(series_id, &burst.span)
             .saturating_sub(burst.span.count);
         let remaining_traffic = self.expected_traffic(series_id, &burst.span) - taken_out as f64;
-        burst.is_blurred = remaining_traffic >= tolerated as f64 && !is_bulk(&self.marks(&burst.mark_ids));
+
+        // A young history cannot say how much traffic there is, but other changes of the kind show that there is some.
+        let has_others = self.activity.series[series_id].marks.len() > burst.mark_ids.len();
+        let has_unknown_traffic = has_others && self.lacks_history(&burst.span);
+        let has_traffic = has_unknown_traffic || remaining_traffic >= tolerated as f64;
+        burst.is_blurred = has_traffic && !is_bulk(&self.marks(&burst.mark_ids));
         burst
     }
 }
@@ -128,7 +135,9 @@ impl Sieve<'_> {
         let are_others_pooled = others
             .iter()
             .all(|mark| !precedents.is_single_purpose(mark.writer, mark.end));
-        if !are_others_pooled || !self.keep(is_of_script) {
+        // In a short history, the one busy session of an application is new and has a single purpose too.
+        let may_be_application = others.is_empty() && !precedents.knows_traffic(&self.burst.span);
+        if !are_others_pooled || may_be_application || !self.keep(is_of_script) {
             return false;
         }
         self.burst.is_of_script = !others.is_empty();
@@ -176,7 +185,8 @@ impl Sieve<'_> {
     /// change. Returns whether the paths of the remaining changes are known to be the burst's.
     fn keep_by_paths(&mut self) -> bool {
         let expected = self.expected_traffic();
-        let lacks_traffic = || expected < NEGLIGIBLE_WRITES && !self.is_of_unknown_application();
+        let is_young = self.precedents.is_young(self.burst.span.begin);
+        let lacks_traffic = || expected < NEGLIGIBLE_WRITES && !is_young && !self.is_of_unknown_application();
         if !self.is_of_replacements() || lacks_traffic() {
             return true;
         }
@@ -216,31 +226,39 @@ impl Sieve<'_> {
             && marks.iter().all(|mark| mark.value != 0 && mark.value == marks[0].value)
     }
 
-    /// Keeps the changes with the prevailing value. A mistake often writes one value everywhere, which the traffic seldom does.
-    fn keep_by_value(&mut self) -> bool {
+    /// Keeps the changes with a value that the traffic never had.
+    fn keep_by_new_value(&mut self) -> bool {
         let mark_ids = self.burst.mark_ids.clone();
-        // Try all written values together, and then the value of each field by itself.
-        let mut is_identified = self.keep_by_majority(|mark| mark.value);
-        for field in 0..size_of::<Fingerprints>() {
-            is_identified = is_identified || self.keep_by_majority(|mark| mark.fingerprints[field].into());
+        let marks = self.precedents.marks(&mark_ids);
+        let Some(value) = self.precedents.new_value(mark_ids[0].series, &marks) else {
+            return false;
+        };
+        let is_known = !marks.iter().any(|mark| value.is_unknown_in(mark));
+        if !value.is_amid_traffic || !is_known || !self.keep(|mark| value.is_written_by(mark)) {
+            return false;
         }
 
         // The mistake may have computed its values, and got another one for a few documents.
-        let time = self.burst.span.widened(BULK_GAP);
-        self.mark_doubtful(&mark_ids, &time);
-        is_identified
+        self.mark_doubtful(&mark_ids, &self.burst.span.widened(BULK_GAP));
+        true
     }
 
-    /// Keeps the changes for which `value_of` gives the hash that most of them have, or 0, which means unknown. That identifies
-    /// the burst only if the traffic is known never to write this value.
-    fn keep_by_majority(&mut self, value_of: impl Fn(&Mark) -> u32) -> bool {
-        let counts = self.counts(&value_of);
-        let Some((&value, &count)) = counts.iter().max_by_key(|(_, count)| **count) else {
-            return false;
-        };
-        if value == 0 || 2 * count <= self.burst.span.count {
-            return false;
+    /// Keeps the changes with the prevailing value, although the traffic may write it too. That identifies nothing.
+    fn keep_by_usual_value(&mut self) {
+        let mark_ids = self.burst.mark_ids.clone();
+        for part in Part::each() {
+            self.keep_by_majority(part);
         }
+        self.mark_doubtful(&mark_ids, &self.burst.span.widened(BULK_GAP));
+    }
+
+    /// Keeps the changes that have the hash of most others in one part of their values, or 0, which means unknown.
+    fn keep_by_majority(&mut self, part: Part) {
+        let value_of = |mark: &Mark| part.of(mark);
+        let marks = self.precedents.marks(&self.burst.mark_ids);
+        let Some((value, count)) = part.majority(&marks) else {
+            return;
+        };
         let earlier_with_value = self.past.iter().filter(|mark| value_of(mark) == value).count();
 
         // Where the traffic mostly writes that value too, its other values must explain those of the burst.
@@ -248,18 +266,15 @@ impl Sieve<'_> {
         let others = (self.burst.span.count - count) as f64;
         let explained = (BURST_FACTOR * share_of_others * self.expected_traffic()).ceil();
         if share_of_others < 0.5 && others > explained.min(count as f64 / BURST_FACTOR) {
-            return false;
+            return;
         }
 
         // Where nobody else makes such changes, other values amid those of a statement are its own.
-        let marks = self.precedents.marks(&self.burst.mark_ids);
         let is_alone = self.past.is_empty() && is_bulk(&marks);
         let time = Span::of(marks.into_iter().filter(|mark| value_of(mark) == value)).widened(BULK_GAP);
         let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
 
-        // No value is known to be new among replacements, since the documents of earlier ones were not read.
-        let is_new = earlier_with_value == 0 && self.past.len() >= SAMPLE_MIN && !self.is_of_replacements();
-        self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
+        self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark));
     }
 
     /// Removes isolated writes, which are probably traffic. The limit is the geometric mean of the burst's gap and the usual gap.

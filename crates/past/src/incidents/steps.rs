@@ -10,18 +10,22 @@
 //!
 //! Here the first round pairs each step with the `p` after it. There is no second round, since too few steps have another command.
 //! The remaining commands `t` are traffic, and their rate shows that chance would not put every `p` so close to its step.
+//!
+//! Partners are selected only if their documents refer to those of their steps. Otherwise they become one left row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_protocol::incidents::Evidence;
 use headwater_protocol::past::Operation;
 
 use super::bursts::is_one_spurt;
-use super::groups::Members;
-use super::precedent::{Frequency, Precedents};
+use super::evidence::Members;
+use super::precedent::Precedents;
 use super::suspects::Suspect;
-use super::thresholds::{MARGIN, MASS_CHANGE, SAMPLE_MIN, STATEMENT_GAP, is_nearly_all};
-use crate::activity::{MarkId, MarkIds, Millis, Span};
-use crate::change_set::Writer;
+use super::thresholds::{MARGIN, SAMPLE_MIN, STATEMENT_GAP, is_nearly_all};
+use crate::activity::{MarkId, MarkIds, Span};
+use crate::sessions::Writer;
+use crate::time::Millis;
 
 /// Changes are in step with a loop if they are this many times closer to its steps than chance would put them.
 const IN_STEP_FACTOR: Millis = 6;
@@ -95,15 +99,15 @@ impl Precedents<'_> {
     }
 
     /// Adds the changes of other kinds that keep step with any of some suspects, and have a tie to their steps.
-    pub fn follow_steps(&self, leads: &[&Suspect<'_>], tie: Tie, members: &mut Members) {
-        for lead in leads {
-            let steps = self.steps(lead);
+    pub fn follow_steps(&self, suspects: &[Suspect<'_>], tie: Tie, members: &mut Members) {
+        for suspect in suspects {
+            let steps = self.steps(suspect);
             if steps.is_empty() {
                 continue;
             }
 
-            let window = lead.span.widened(MARGIN);
-            for mark_ids in self.changes_of_other_kinds(&members.certain, &window) {
+            let window = suspect.span.widened(MARGIN);
+            for mark_ids in self.changes_of_other_kinds(members.certain(), &window) {
                 let pairing = Pairing {
                     precedents: self,
                     steps: &steps,
@@ -112,43 +116,6 @@ impl Precedents<'_> {
                     tie,
                 };
                 pairing.add_to(members);
-            }
-        }
-    }
-
-    /// Adds the work of each session that began with the incident, if it wrote several known kinds, each far above its traffic.
-    /// Otherwise the session may be one of a pool, which also serves ordinary requests, and its work is only doubtful.
-    pub fn follow_scripts(&self, members: &mut Members) {
-        let activity = self.activity;
-        let time = activity.span(&members.certain);
-        let window = time.widened(MARGIN);
-        let mut sessions = BTreeSet::from_iter(activity.marks(&members.certain).map(|mark| mark.writer));
-        sessions.retain(|writer| self.is_new_session(*writer, window.begin));
-        if sessions.is_empty() || !self.knows_traffic(&time) {
-            return;
-        }
-
-        let mut work = BTreeMap::<Writer, Vec<MarkId>>::new();
-        for (series_id, mark_ids) in self.changes_during(&window) {
-            if self.frequency_of_kind(series_id, window.begin) != Frequency::New {
-                for mark_id in mark_ids {
-                    work.entry(activity.mark(mark_id).writer).or_default().push(mark_id);
-                }
-            }
-        }
-
-        let is_surge = |same_kind: &[MarkId]| {
-            let span = activity.span(same_kind);
-            let is_amid = span.first < time.last && time.first < span.last;
-            let count = span.count;
-            is_amid && count >= MASS_CHANGE && self.exceeds_traffic(same_kind[0].series, &Span { count, ..window })
-        };
-        for mark_ids in sessions.iter().filter_map(|writer| work.get(writer)) {
-            let kinds = Vec::from_iter(mark_ids.chunk_by(|a, b| a.series == b.series));
-            if kinds.len() > 1 && kinds.into_iter().all(is_surge) {
-                members.certain.extend(mark_ids);
-            } else {
-                members.doubtful.extend(mark_ids);
             }
         }
     }
@@ -164,13 +131,6 @@ impl Pairing<'_> {
         let series_id = self.commands[0].mark_ids[0].series;
         let knows_traffic = self.precedents.knows_traffic(&self.window.widened(-MARGIN));
 
-        // A new kind has no traffic to tell it from, so some steps may lack it.
-        let is_new = knows_traffic && self.precedents.marks_before(series_id, self.window.begin).is_empty();
-        if is_new && self.are_all_close() {
-            members.certain.extend(self.mark_ids(0..self.commands.len()));
-            return;
-        }
-
         let rounds = self.find_rounds();
         if rounds.is_empty() {
             return;
@@ -185,9 +145,13 @@ impl Pairing<'_> {
             return;
         }
 
-        members
-            .certain
-            .extend(self.mark_ids(self.unambiguous_partners(&rounds)));
+        let unambiguous = self.mark_ids(self.unambiguous_partners(&rounds));
+        if self.tie == Tie::Reference {
+            members.select(unambiguous, Evidence::Reference);
+        } else if !unambiguous.is_empty() {
+            members.doubtful_rows.push(unambiguous);
+        }
+
         // The other commands are doubtful. If no step lacks a partner, only those near a step are.
         let are_all_paired = rounds.iter().all(|round| round.partners.len() == self.steps.len());
         let near = (0..self.commands.len())
@@ -229,14 +193,6 @@ impl Pairing<'_> {
     fn distance_to_nearest_step(&self, command: usize) -> Millis {
         let distances = self.adjacent_steps(command).map(|step| self.distance(step, command));
         distances.min().unwrap_or_default()
-    }
-
-    /// Whether there are many commands, and nearly all are much closer to a step than the steps are to each other.
-    fn are_all_close(&self) -> bool {
-        let pace = self.window.widened(-MARGIN).duration() / self.steps.len() as Millis;
-        let close =
-            (0..self.commands.len()).filter(|command| IN_STEP_FACTOR * self.distance_to_nearest_step(*command) < pace);
-        self.commands.len() >= SAMPLE_MIN && is_nearly_all(close.count() as u64, self.commands.len() as u64)
     }
 
     fn are_tied(&self, step: usize, command: usize) -> bool {

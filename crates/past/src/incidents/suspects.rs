@@ -4,7 +4,8 @@
 //! of change, with three bursts each.
 //!
 //! 1. The unusual bursts of one series are joined into *episodes*. Here, each kind has one episode of three batches.
-//! 2. An episode is dropped if ordinary work explains it, such as a wave of requests or a rise of all traffic.
+//! 2. An episode is dropped if ordinary work explains it, such as a wave of requests or a rise of all traffic. Neither
+//!    writes one new value into much of a collection.
 //! 3. Episodes that one statement can have made are merged. Here, the two become one suspect.
 //! 4. `harm` assesses each suspect.
 //!
@@ -17,12 +18,14 @@ use headwater_protocol::incidents::Harm;
 
 use super::bursts::{Burst, is_bulk, is_evenly_paced, is_in_id_order};
 use super::harm::Assessment;
-use super::precedent::{Frequency, Precedents};
+use super::precedent::{COMPARABLE_DIVISOR, Frequency, Precedents};
 use super::sets::connected_sets;
 use super::thresholds::{BATCH_PAUSE, MASS_CHANGE, STATEMENT_GAP};
-use crate::activity::{MarkId, PAUSE, Span};
-use crate::change_set::Writer;
+use super::values::Part;
+use crate::activity::{MarkId, Span};
 use crate::kind::{Kind, are_related};
+use crate::sessions::Writer;
+use crate::time::PAUSE;
 
 /// A wave of requests with fewer changes than this needs no earlier wave to be ordinary.
 const SMALL_WAVE: u64 = 20;
@@ -32,8 +35,6 @@ const VISIBLE_RISE_CHANGES: f64 = 5.0;
 const RISE_FACTOR_MIN: f64 = 2.0;
 /// A series that takes part in a general rise also grows by at least this share of the episode's factor.
 const RISE_SHARE_MIN: f64 = 0.25;
-/// An episode with at least this many changes is no stray edit.
-const REPEATED_MIN: u64 = 5;
 
 /// Unusual changes with one collection and operation, which one statement or loop can have made.
 #[derive(Clone)]
@@ -48,9 +49,6 @@ pub(super) struct Suspect<'a> {
     pub writers: BTreeSet<Writer>,
     /// Whether statements or bulk writes made the changes.
     pub is_bulk: bool,
-    /// The highest `inserted_second` of its marks: the second in which its newest documents were inserted, or 0 if that
-    /// is unknown.
-    pub newest_insert_second: u32,
     /// `None` if it starts no incident, and can only be a part of one.
     pub harm: Option<Harm>,
 }
@@ -105,7 +103,6 @@ impl<'a> Precedents<'a> {
             span: self.activity.span(&mark_ids),
             writers: marks.iter().map(|mark| mark.writer).collect(),
             is_bulk: !kind.changes_documents() || is_bulk(&marks),
-            newest_insert_second: marks.iter().map(|mark| mark.inserted_second).max().unwrap_or_default(),
             harm: None,
             mark_ids,
             doubtful,
@@ -130,9 +127,8 @@ impl<'a> Precedents<'a> {
             let marks = self.marks(&episode.mark_ids);
 
             let is_ordinary = || {
-                self.is_wave(series_id, &episode)
-                    || self.is_traffic(series_id, &marks)
-                    || self.is_general_rise(series_id, &episode)
+                let is_rush = || self.is_wave(series_id, &episode) || self.is_general_rise(series_id, &episode);
+                self.is_traffic(series_id, &marks) || (is_rush() && !self.is_flood(series_id, &marks))
             };
             if batches[0].is_of_script || !is_ordinary() {
                 found.push(episode);
@@ -170,8 +166,21 @@ impl<'a> Precedents<'a> {
         if burst.is_of_script && !self.is_job(series_id, burst) {
             return true;
         }
+        if self.is_flood(series_id, &self.marks(&burst.mark_ids)) && !self.has_flooded_before(series_id, burst) {
+            return true;
+        }
         let is_usual = self.frequency(series_id, &burst.span, burst.span.begin) == Frequency::Usual;
         !is_usual && !self.recurs_throughout(series_id, &burst.span)
+    }
+
+    /// Whether an earlier value has reached about as many documents as that of a burst. A job writes a new one with each run.
+    fn has_flooded_before(&self, series_id: usize, burst: &Burst) -> bool {
+        let past = self.marks_before(series_id, burst.span.begin);
+        let own = self.marks(&burst.mark_ids);
+        Part::each().filter(|part| part.majority(&own).is_some()).any(|part| {
+            let mut runs = past.chunk_by(|a, b| part.of(a) == part.of(b) && b.begin - a.end <= PAUSE);
+            runs.any(|run| COMPARABLE_DIVISOR * Span::of(run.iter().copied()).count >= burst.span.count)
+        })
     }
 
     /// Whether the script that made a burst is a regular job: a script has made a mass change in the same series before.
@@ -244,10 +253,9 @@ impl<'a> Precedents<'a> {
         // During a slow loop, an unrelated edit can come in between, and look related because it writes the same date field.
         let is_quick = |suspect: &Suspect<'_>| suspect.is_bulk || suspect.span.duration() <= STATEMENT_GAP;
         let are_quick = is_quick(first) && is_quick(second);
-        let are_repeated = first.span.count.min(second.span.count) >= REPEATED_MIN;
 
         first.kind != second.kind
-            && (are_nested || are_repeated || are_quick)
+            && (are_nested || are_quick)
             && first.span.gap(&second.span) <= STATEMENT_GAP
             && self.activity.is_uncut(first.span.first, second.span.first)
             && !first.writers.is_disjoint(&second.writers)

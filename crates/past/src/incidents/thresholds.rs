@@ -2,7 +2,7 @@
 //!
 //! They are estimates of how applications, scripts and people behave. `tests/applications` shows the effect of changing one.
 
-use crate::activity::Millis;
+use crate::time::Millis;
 
 // Counts, from small to large.
 

@@ -7,9 +7,9 @@ use headwater_protocol::incidents::IncidentPart;
 use headwater_protocol::past::Operation;
 
 use crate::activity::{Activity, MarkId, MarkIds};
-use crate::change_set::Writer;
 use crate::kind::WHOLE;
-use crate::selector::holds_accounts_or_views;
+use crate::sessions::Writer;
+use crate::user_data::holds_accounts_or_views;
 
 /// A summary names at most this many parts, and this many paths of each.
 const ITEMS_NAMED: usize = 3;

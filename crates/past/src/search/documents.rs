@@ -23,8 +23,8 @@ use crate::journal::{Followed, Histories, Journal, Step};
 use crate::json;
 use crate::kind::Kind;
 use crate::replay::Interest;
-use crate::selector::concerns_user_data;
 use crate::stretches::Stretch;
+use crate::user_data::concerns_user_data;
 
 /// The member's number in a journal that has only one replica set.
 const ONLY_MEMBER: u32 = 0;
@@ -251,18 +251,38 @@ struct Candidate<'a> {
 /// have been due with its earlier dates and rules too.
 fn expiry_of(deletion: &Candidate<'_>, rules: &Rules) -> Option<Finding> {
     let now = deletion.step.at;
-    let is_due = |version: &Version, rule_at: Ts| {
-        let rule = rules.range(..=(deletion.collection, rule_at)).next_back();
-        let both = rule.zip(version.document.as_ref());
-        let due = both.and_then(|((_, rule), document)| rule.due(document));
+    let rules = Vec::from_iter(rules.range((deletion.collection, Ts::ZERO)..=(deletion.collection, now)));
+    let is_due = |version: &Version, rule: &Expiry| {
+        let due = version.document.as_ref().and_then(|document| rule.due(document));
         due.is_some_and(|due| due <= i64::from(now.seconds()))
     };
+    let rule_at = |at: Ts| {
+        rules
+            .iter()
+            .rfind(|((_, since), _)| *since <= at)
+            .map(|(_, rule)| *rule)
+    };
+    let was_due = |version: &Version| rule_at(version.since).is_some_and(|rule| is_due(version, rule));
 
-    if !is_due(deletion.before, now) {
-        None
-    } else if deletion.earlier.iter().all(|version| is_due(version, version.since)) {
-        Some(Finding::Expired)
-    } else {
-        Some(Finding::Hastened)
+    let present_rule = rule_at(now)?;
+    if !is_due(deletion.before, present_rule) {
+        return None;
     }
+
+    let [oldest, previous] = deletion.earlier;
+    let last_sparing = rules.windows(2).rfind(|pair| !is_due(deletion.before, pair[0].1));
+    let new_rule = last_sparing.map(|pair| pair[1].0.1);
+    if was_due(oldest) && was_due(previous) {
+        return Some(Finding::Expired(new_rule));
+    }
+
+    // If the present rule would spare an earlier version, a new date is the cause. It came right after that version, or soon.
+    let new_date = if !is_due(previous, present_rule) {
+        Some(deletion.before.since)
+    } else if !is_due(oldest, present_rule) {
+        Some(previous.since)
+    } else {
+        None
+    };
+    Some(new_date.max(new_rule).map_or(Finding::Expired(None), Finding::Hastened))
 }

@@ -18,7 +18,7 @@ use super::catalog::Action;
 use super::merge::{Conflict, Times, merge};
 use super::stamps::Period;
 use super::{Intent, UndoPlan, holds_views};
-use crate::Lines;
+use crate::lines::Lines;
 use crate::live::LiveDatabase;
 use crate::writer::plan::Write;
 use crate::writer::{Outcome, Purpose, Session};

@@ -11,7 +11,8 @@ use headwater_model::Ts;
 use headwater_oplog::raw::kind;
 use headwater_protocol::undo::{ConflictKind, Preference};
 
-use super::merge::{Conflict, Fields, Rules, Value, merge, with_field_of};
+use super::arrays::{Value, is_repaired};
+use super::merge::{Conflict, Fields, Rules, merge, with_field_of};
 use super::stamps::{Period, are_stamps, is_set_back};
 
 /// A document without and with the selected changes. `None` means that it does not exist.
@@ -118,6 +119,11 @@ impl Damage {
                 Some((kind::DOCUMENT, damaged)),
                 Some((kind::DOCUMENT, now)),
             ] => self.compare_documents([sound, damaged, now], &format!("{path}."), counters),
+            [
+                Some((kind::ARRAY, sound)),
+                Some((kind::ARRAY, damaged)),
+                Some((kind::ARRAY, now)),
+            ] if is_repaired(sound, damaged, now) => Condition::Sound,
             _ if counters.contains(&path) => Condition::Sound,
             [Some(sound), Some(damaged), Some(_)] if self.is_stamp(name, sound, damaged) => Condition::Restamped,
             [Some(sound), Some(damaged), Some(now)] if self.is_set_back_again(name, sound, damaged, now) => {

@@ -462,6 +462,8 @@ mod tests {
         for (history, is_sound) in [
             ("{a:1} {a:2} {a:1,b:2}", true),
             ("{a:1} - {a:3}", true),
+            ("{l:[1]} {l:[1,9]} {l:[1,3]}", true),
+            ("{l:[1,2]} {l:[1]} {l:[1,3]}", false),
             ("{n:1} {n:2} {n:2}", true),
             ("{a:1} {a:2} {a:3}", false),
             ("{a:1,t:Date(1)} {a:2,t:Date(2)} {a:1,t:Date(3)}", true),

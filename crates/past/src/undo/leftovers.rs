@@ -4,7 +4,7 @@
 //! changes that fit its rules, but not its time. For a manual selection, they are the rest of any incident that it touches. Both
 //! also get warnings of similar changes nearby.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_protocol::incidents::IncidentPart;
@@ -12,11 +12,13 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use super::Intent;
-use crate::activity::{Activity, Cause, Millis, PAUSE, millis};
-use crate::change_set::{ChangeSet, Writer};
+use crate::activity::{Activity, Cause};
+use crate::change_set::ChangeSet;
 use crate::incidents::{Judgement, MASS_CHANGE, STATEMENT_GAP, describe_part, summary};
 use crate::kind::{Kind, WHOLE, are_related};
 use crate::replay::Event;
+use crate::sessions::Writer;
+use crate::time::{Millis, PAUSE, millis};
 
 /// Similar changes within this time of a selection get a warning: a statement can stall, and users round times.
 pub const NEARBY_SECONDS: u32 = 60;
@@ -31,7 +33,7 @@ const EXCESS_FACTOR: f64 = 3.0;
 #[derive(Default)]
 pub(super) struct Findings {
     pub warnings: Vec<String>,
-    /// Damage of the selected incident that stays.
+    /// What stays of the selected incident, and its undecided rows.
     pub left: Vec<String>,
     /// The ids of the rows among that.
     pub left_rows: Vec<String>,
@@ -112,6 +114,12 @@ pub(super) struct Leftovers<'a> {
     omitted: u64,
     repeats: BTreeMap<Kind, Repeats>,
     expiring: BTreeMap<CollectionUuid, Deletions>,
+    /// The collections whose rule of expiry is a selected one, as far as the replay has come.
+    wrong_rules: BTreeSet<CollectionUuid>,
+    /// The undecided deletions that such rules may have made after the incident.
+    later_expiries: u64,
+    /// The kinds of `nearby` that applications made before the selection too.
+    steady: BTreeSet<Kind>,
     /// One for each left row in the id of the incident, in the same order.
     left_rows: Vec<LeftRow>,
 }
@@ -147,6 +155,9 @@ impl<'a> Leftovers<'a> {
             omitted: 0,
             repeats: BTreeMap::new(),
             expiring: BTreeMap::new(),
+            wrong_rules: BTreeSet::new(),
+            later_expiries: 0,
+            steady: BTreeSet::new(),
             left_rows: vec![LeftRow::default(); incident.map_or(0, |id| id.left.len())],
         }
     }
@@ -174,7 +185,11 @@ impl<'a> Leftovers<'a> {
             let is_in_left_row = self.add_to_left_rows(event, id, is_decided);
             let is_open = !is_decided && !is_in_left_row;
             let may_adjoin = is_open && !id.covers(event.at);
+            let is_under_wrong_rule = self.follow_rule(event, selected.is_some());
             match self.expiring.get_mut(&event.collection) {
+                _ if is_under_wrong_rule && event.may_be_automatic_deletion() && is_open && event.at > id.until => {
+                    self.later_expiries += 1;
+                }
                 Some(deletions) if event.may_be_automatic_deletion() && (selected.is_some() || may_adjoin) => {
                     deletions.add(millis(event.at) + Millis::from(event.millisecond), selected.is_some());
                 }
@@ -186,8 +201,23 @@ impl<'a> Leftovers<'a> {
         if let Some(kind) = selected {
             count(&mut self.selected, kind);
         } else if is_followed && seconds_after <= NEARBY_SECONDS && event.operation.is_of_document() {
-            count(&mut self.nearby, Kind::of(event));
+            let kind = Kind::of(event);
+            count(&mut self.nearby, kind.clone());
+            if millis(event.at) < millis(self.since) - PAUSE && self.nearby.contains_key(&kind) {
+                self.steady.insert(kind);
+            }
         }
+    }
+
+    /// Follows the rule of expiry of a change's collection, and returns whether that is a selected one.
+    fn follow_rule(&mut self, event: &Event, is_selected: bool) -> bool {
+        let sets_expiry = event.redefined().is_some_and(|redefined| redefined.sets_expiry);
+        if sets_expiry && is_selected {
+            self.wrong_rules.insert(event.collection);
+        } else if sets_expiry || event.operation == Operation::DropIndex {
+            self.wrong_rules.remove(&event.collection);
+        }
+        self.wrong_rules.contains(&event.collection)
     }
 
     /// The earliest start of the left rows that the user has not excluded by their ids; `None` if no row is excluded. The id of
@@ -358,6 +388,12 @@ impl<'a> Leftovers<'a> {
                 "{adjoining} more deletions adjoin the incident; search a longer time, or exclude their rows"
             ));
         }
+        if self.later_expiries > 0 {
+            findings.left.push(format!(
+                "{} more deletions came while the wrong TTL was in force; set it back, and search again, or exclude their rows",
+                self.later_expiries
+            ));
+        }
         if before >= MASS_CHANGE {
             findings.left.push(format!(
                 "{before} such changes came just before the incident; search with an earlier --since"
@@ -405,7 +441,7 @@ impl<'a> Leftovers<'a> {
     /// Warnings of changes that one statement can have made together with selected ones.
     fn similar_changes(&self) -> Vec<String> {
         let has_paths = |kind: &Kind| !["", WHOLE].contains(&kind.fields.as_str());
-        // The search for an incident has judged the inserts and deletions already.
+        // The search for an incident has judged the inserts, the deletions and the steady traffic already.
         let is_manual = self.intent.selector.incident.is_none();
         let resembles = |kind: &Kind, own: &Kind| {
             (&kind.namespace, kind.operation) == (&own.namespace, own.operation)
@@ -419,6 +455,7 @@ impl<'a> Leftovers<'a> {
         let similar = self
             .nearby
             .iter()
+            .filter(|(kind, _)| is_manual || !self.steady.contains(kind))
             .filter(|(kind, _)| self.selected.keys().any(|own| resembles(kind, own)));
         let mut similar: Vec<_> = similar.collect();
         similar.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

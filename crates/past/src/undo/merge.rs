@@ -4,7 +4,7 @@
 //! makes the same change to `wanted`. "Missing" is a value like any other.
 //!
 //! With `before = {a: 0, b: 1}`, `after = {a: 0, b: 2}` and `wanted = {a: 9, b: 1}`, the result is `{a: 9, b: 2}`. Had the kept
-//! change written `a` too, that would be a conflict, unless `a` is a counter, a time stamp, or an array that was appended to.
+//! change written `a` too, that would be a conflict, unless `a` is a counter, a time stamp, or an array that `arrays` merges.
 //! Every array of three in this file is `[before, after, wanted]`.
 
 use std::borrow::Cow;
@@ -15,14 +15,13 @@ use headwater_model::owner::SEARCH_TAGS;
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_protocol::undo::{ConflictKind, Preference};
 
+use super::arrays::{Value, document_from_elements, merge_arrays};
 use super::stamps::{Period, are_stamps, is_set_back};
 use crate::json;
 
 /// The largest whole number up to which a double has every whole number.
 const EXACT_DOUBLES: i128 = 1 << 53;
 
-/// The type and the bytes of a value.
-pub(super) type Value<'a> = (u8, &'a [u8]);
 /// The result of a merge; `None` if the field or the document is missing.
 type Merged<'a> = Option<(u8, Cow<'a, [u8]>)>;
 
@@ -127,7 +126,9 @@ impl<'a> Merger<'a> {
                 Some((kind::DOCUMENT, a)),
                 Some((kind::DOCUMENT, w)),
             ] => self.merge_documents([b, a, w]),
-            [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => merge_append([b, a, w]),
+            [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => {
+                merge_arrays([b, a, w], self.rules.prefer).map(|array| (kind::ARRAY, array))
+            }
             _ if self.rules.counters.contains(&path) => merge_counter(values),
             [Some(selected), Some(kept), _] if self.is_stamp(wanted, selected, kept) => return borrowed(after),
             _ => None,
@@ -220,34 +221,6 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The document or array with these elements.
-fn document_from_elements(elements: &[u8]) -> Vec<u8> {
-    [&(elements.len() as u32 + 5).to_le_bytes(), elements, &[0]].concat()
-}
-
-/// Positions do not identify elements, so only an append is merged, and only if it means the same for the wanted array:
-/// `$addToSet` would skip an element that it has, and `$slice` depends on its length.
-fn merge_append(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
-    let [before, after, wanted] = arrays.map(|array| {
-        Vec::from_iter(
-            raw::elements(array)
-                .flatten()
-                .map(|element| (element.kind, element.value)),
-        )
-    });
-    let new = after.strip_prefix(&before[..])?;
-    if wanted.len() != before.len() || !BTreeSet::from_iter(new).is_disjoint(&wanted.iter().collect()) {
-        return None;
-    }
-
-    let mut out = Vec::new();
-    for (index, (kind, value)) in wanted.iter().chain(new).enumerate() {
-        raw::index(&mut out, *kind, index);
-        out.extend_from_slice(value);
-    }
-    Some((kind::ARRAY, document_from_elements(&out)))
-}
-
 /// `wanted + after − before` in the widest of their types; `None` unless that is exact.
 fn merge_counter(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
     let integer = |value: Option<Value<'_>>| match value {
@@ -279,8 +252,9 @@ fn conflict(path: Option<String>, values: [Option<Value<'_>>; 3]) -> Conflict {
         (None, [_, None, _]) => ConflictKind::DeletedLater,
         (None, [.., None]) => ConflictKind::ChangedLater,
         _ => {
-            let shown = |(kind, value)| json::brief(Element { kind, name: b"", value });
-            let [before, after, wanted] = values.map(|value| value.map_or_else(|| "missing".to_owned(), shown));
+            let elements = values.map(|value| value.map(|(kind, value)| Element { kind, name: b"", value }));
+            let texts = json::briefs_in_contrast(elements);
+            let [before, after, wanted] = texts.map(|text| text.unwrap_or_else(|| "missing".to_owned()));
             let detail = format!("was {wanted}, became {before}, then {after}");
             return Conflict {
                 kind: ConflictKind::ChangedAgain,
@@ -382,8 +356,6 @@ mod tests {
             ("{} {a:2} {}", Err(ChangedAgain)),
             ("{l:[1,2]} {l:[1,9]} {l:[1,9,3]}", Ok("{l:[1,2,3]}")),
             ("{l:[1,2]} {l:[1,9]} {l:[1,9,2]}", Err(ChangedAgain)),
-            ("{l:[1,2]} {l:[1]} {l:[1,3]}", Err(ChangedAgain)),
-            ("{l:[1,2]} {l:[1,9]} {l:[0,9]}", Err(ChangedAgain)),
             ("{c:{n:5}} {c:{}} {c:{n:NumberLong(2)}}", Ok("{c:{n:NumberLong(7)}}")),
             ("{n:5} {n:0} {n:0.5}", Err(ChangedAgain)),
             ("{n:5} {n:0} {}", Err(ChangedAgain)),
@@ -399,6 +371,62 @@ mod tests {
         ] {
             assert_eq!(merged(history, rules), wanted.map(document), "{history}");
         }
+    }
+
+    #[test]
+    fn arrays_are_merged_unless_both_sides_touched_an_element_or_it_is_not_distinct() {
+        let of_list = |lists: &str| Vec::from_iter(lists.split(' ').map(|list| format!("{{l:{list}}}"))).join(" ");
+        let with_ids = "[{_id:1,n:1},{_id:2,n:1}] [{_id:1,n:9},{_id:2,n:9}] [{_id:1,n:3},{_id:2,n:9}]";
+        for (history, prefer, wanted) in [
+            (
+                "['train'] ['train','test'] ['train','test','seen']",
+                None,
+                Some("['train','seen']"),
+            ),
+            ("[1,2] [1] [1,3]", None, Some("[1,2,3]")),
+            ("[2,1] [1] [3,1]", None, Some("[3,2,1]")),
+            ("[1,2] [] [3]", None, Some("[1,2,3]")),
+            ("[1,2] [1,9] [0,9]", None, Some("[0,2]")),
+            ("[1,2,3] [1,2,3,9] [1,3,9]", None, Some("[1,3]")),
+            ("[2,1] [1,2] [1,2,3]", None, Some("[2,1,3]")),
+            ("[2,1] [1,2] [1,3,2]", None, None),
+            ("[2,1,3] [1,2,3] [1,3,2]", None, None),
+            ("[1,2] [1,9] [1,8]", None, None),
+            ("[1,2] [1,9] [1,8]", Some(Preference::Later), Some("[1,8]")),
+            ("[1,2] [1] [1,2,3]", None, None),
+            ("[1] [1,1] [1,1,2]", None, None),
+            ("[0,0] [0,9] [0,9,3]", None, Some("[0,0,3]")),
+            (
+                "[{_id:1,n:1},{_id:2,n:1}] [{_id:1,n:9},{_id:2,n:1}] [{_id:2,n:3},{_id:1,n:9}]",
+                None,
+                Some("[{_id:2,n:3},{_id:1,n:1}]"),
+            ),
+            ("[{_id:1,n:1}] [] [{_id:1,n:2}]", None, None),
+            (with_ids, None, None),
+            (with_ids, Some(Preference::Later), Some("[{_id:1,n:3},{_id:2,n:1}]")),
+        ] {
+            let rules = Rules {
+                prefer,
+                ..Rules::default()
+            };
+            let wanted = wanted.map(|list| document(&of_list(list))).ok_or(ChangedAgain);
+            assert_eq!(merged(&of_list(history), rules), wanted, "{history}");
+        }
+    }
+
+    #[test]
+    fn a_conflict_in_a_long_array_shows_where_the_values_differ() {
+        let same = "'same',".repeat(100);
+        let states = [("wrong", "end"), ("wrong", "later"), ("right", "end")]
+            .map(|(middle, last)| document(&format!("{{l:[{same}'{middle}',{same}'{last}']}}")));
+        let (_, conflict) = merge(states.each_ref().map(Option::as_ref), Rules::default());
+
+        let detail = conflict.unwrap().detail;
+        let words = ["right", "wrong", "end", "later"];
+        assert!(
+            words.iter().all(|word| detail.contains(word)) && detail.len() < 600,
+            "{detail}"
+        );
     }
 
     #[test]
@@ -464,6 +492,8 @@ mod tests {
             ("_version", "1", "2", true),
             ("__v", "7", "2", false),
             ("version", "1", "2", false),
+            ("revision_id", "BinData(0,'AAAA')", "BinData(0,'BBBB')", true),
+            ("revision_id", "'5f0c'", "'9b7d'", false),
             ("_etag", "'5f0c'", "'9b7d'", true),
             ("t", "'5f0c'", "'9b7d'", false),
             ("t", "1800003600", "1800004800", false),

@@ -27,14 +27,15 @@ use headwater_store::blocks::Blocks;
 use super::catalog::{Action, CatalogPlan, Dropped, Fate};
 use super::document::Course;
 use super::merge::Conflict;
-use super::{Survey, holds_views};
+use super::{Intent, Survey, holds_views};
 use crate::dataset::{ByKey, Dataset};
 use crate::journal::{Histories, Reader};
+use crate::json;
+use crate::lines::Lines;
 use crate::runs::{Footprint, RunId};
 use crate::writer::Writes;
 use crate::writer::graph::Graph;
 use crate::writer::plan::{Destination, Planner, Write};
-use crate::{Lines, json};
 
 /// The example is the first of so many writes that changes more than a type or the order of fields.
 const EXAMPLE_CANDIDATES: u64 = 100;
@@ -74,11 +75,13 @@ impl UndoPlan {
         scratch: &Arc<dyn Blocks>,
     ) -> Result<UndoPlan, RequestError> {
         let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
+        let incident = survey.intent.selector.incident.as_ref();
         let mut draft = Draft {
             survey: &*survey,
             view: UndoView {
                 changes: selected.clone().count() as u64,
                 sessions: survey.sessions(),
+                evidence: incident.map(|id| id.evidence.clone()).unwrap_or_default(),
                 ..UndoView::default()
             },
             names: selected.map(|(event, _)| event.namespace.clone()).collect(),
@@ -118,14 +121,21 @@ impl UndoPlan {
         plan.catalog.remarks.extend(findings.warnings);
         plan.view.left.extend(findings.left);
         plan.view.left_rows = findings.left_rows;
-        plan.footprint.settles_incident = survey.intent.selector.incident.is_some() && plan.view.left.is_empty();
+        plan.footprint.settles_incident = incident.is_some() && plan.view.left.is_empty();
         plan.view.uncertain = findings.uncertain;
         Ok(plan)
     }
 
-    /// Whether carrying it out would change the source.
-    pub fn has_work(&self) -> bool {
-        self.view.write > 0 || !self.view.definitions.is_empty()
+    /// Whether it settles an incident or conflicts, and no earlier run has done the same. Such a decision is worth a record even
+    /// if nothing is written.
+    pub fn is_new_decision(&self, intent: &Intent) -> bool {
+        let decides = intent.selector.incident.is_some() || intent.prefer.is_some();
+        let is_repeated = intent.runs.all().any(|run| {
+            let is_same_time = run.since == self.since && run.until == self.until;
+            let is_same_selection = is_same_time && run.footprint.changes == self.footprint.changes;
+            run.is_complete && is_same_selection && run.footprint.settles_incident >= self.footprint.settles_incident
+        });
+        decides && self.view.is_complete() && !is_repeated
     }
 
     /// Sends the times, the warnings, the conflicts and the counts.

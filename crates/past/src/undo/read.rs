@@ -7,9 +7,9 @@ use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use super::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};
-use crate::Lines;
 use crate::backup::{Backup, Window};
 use crate::journal::{Followed, Journal};
+use crate::lines::Lines;
 use crate::replay::Interest;
 
 impl UndoPlan {

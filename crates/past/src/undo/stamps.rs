@@ -8,7 +8,7 @@ use headwater_model::Ts;
 use headwater_oplog::raw::{Element, kind};
 use jiff::tz::Offset;
 
-use super::merge::Value;
+use super::arrays::Value;
 
 /// The clock of an application differs from the server's, and a script may read it once for all its writes.
 const TOLERANCE_SECONDS: i64 = 300;
@@ -51,6 +51,10 @@ pub(super) fn are_stamps(name: &[u8], writes: &[(Value<'_>, Period)]) -> bool {
     // An entity tag is renewed together with the stamp, and any new value serves.
     if name == b"_etag" {
         return writes.iter().all(|(value, _)| value.0 == kind::STRING);
+    }
+    // Beanie writes a new UUID with every update.
+    if name == b"revision_id" {
+        return writes.iter().all(|(value, _)| value.0 == kind::BINARY);
     }
     if REVISIONS.contains(&name) {
         let numbers = writes

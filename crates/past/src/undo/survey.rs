@@ -9,17 +9,43 @@ use headwater_protocol::error::RequestError;
 
 use super::Intent;
 use super::leftovers::{Findings, Leftovers};
-use crate::check_memory;
+use crate::errors::check_memory;
 use crate::journal::Journal;
 use crate::kind::Kind;
 use crate::replay::{Detail, Event};
 use crate::runs::{Footprint, RunId};
-use crate::selector::session_text;
+use crate::sessions::session_text;
 
 /// A plan names at most this many sessions.
 const SESSIONS_NAMED: usize = 8;
 /// Memory of a change of a definition, with the options and indexes before it.
 const DEFINITION_BYTES: usize = 4096;
+
+/// What a change means for an undo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// Users do not see it, or it lies beyond the plan.
+    Ignored,
+    /// It gives this collection a routing table.
+    Sharding(CollectionUuid),
+    /// It comes before the selection, or its collection is not followed. It only serves the warnings.
+    Context { is_followed: bool },
+    /// It stays, and is merged into its document.
+    Kept,
+    /// It stays although the options select it, since this earlier run made it.
+    Spared(RunId),
+    /// It is taken back, if its document meets the filters.
+    Selected,
+}
+
+/// The collection that a change in `config` registers as sharded.
+fn newly_sharded(event: &Event) -> Option<CollectionUuid> {
+    let ("collections", Detail::Document(_, Record::Document { doc, .. })) = (&*event.namespace.coll, &event.detail)
+    else {
+        return None;
+    };
+    raw::find(doc, "uuid").ok()??.uuid().map(CollectionUuid)
+}
 
 /// What a replay has shown beside the changes of documents.
 pub struct Survey<'a> {
@@ -38,7 +64,7 @@ pub struct Survey<'a> {
     /// The last such change of each collection that no run made.
     pub(super) written_until: BTreeMap<CollectionUuid, Ts>,
     /// The earlier runs whose writes the options would select.
-    skipped_runs: BTreeSet<String>,
+    skipped_runs: BTreeSet<RunId>,
     /// The last write of each run.
     pub(super) last_writes: BTreeMap<RunId, Ts>,
     pub(super) footprint: Footprint,
@@ -70,20 +96,70 @@ impl<'a> Survey<'a> {
 
     /// Takes a change of any collection.
     pub async fn add(&mut self, event: Event, member: u32, journal: &mut Journal) -> Result<(), RequestError> {
-        // A cluster keeps its routing tables and its operations in `config`.
-        if event.namespace.db == "config" {
-            if let ("collections", Detail::Document(_, Record::Document { doc, .. })) =
-                (&*event.namespace.coll, &event.detail)
-            {
-                let uuid = raw::find(doc, "uuid").ok().and_then(|uuid| uuid?.uuid());
-                self.sharded.extend(uuid.map(CollectionUuid));
+        let role = self.role_of(&event, journal.follows(event.collection));
+        match role {
+            Role::Ignored => return Ok(()),
+            Role::Sharding(collection) => {
+                self.sharded.insert(collection);
+                return Ok(());
             }
-            return Ok(());
+            Role::Context { .. } | Role::Kept => {}
+            Role::Spared(run) => _ = self.skipped_runs.insert(run),
+            Role::Selected => self.note_selected(&event),
         }
-        if event.is_migration || event.at > self.end {
+
+        self.note_surroundings(&event, role);
+        if let Role::Context { .. } = role {
             return Ok(());
         }
 
+        let is_selected = role == Role::Selected;
+        if !event.operation.is_of_document() {
+            self.note_definition(&event, is_selected)?;
+        } else if !is_selected {
+            self.note_kept(&event);
+        }
+        journal.add(event, member, is_selected).await
+    }
+
+    /// Decides what a change means for the undo. `is_in_journal` says whether the journal follows its collection anyway.
+    fn role_of(&self, event: &Event, is_in_journal: bool) -> Role {
+        // A cluster keeps its routing tables and its operations in `config`.
+        if event.namespace.db == "config" {
+            return newly_sharded(event).map_or(Role::Ignored, Role::Sharding);
+        }
+        if event.is_migration || event.at > self.end {
+            return Role::Ignored;
+        }
+
+        let selector = &self.intent.selector;
+        let is_chosen = selector.follows(event);
+        let is_followed = is_chosen || is_in_journal;
+        if event.at <= self.since || !is_followed {
+            return Role::Context { is_followed };
+        }
+        if !is_chosen || event.at > self.until || !selector.admits(event) {
+            return Role::Kept;
+        }
+
+        // The writes of runs are selected only on request. Otherwise a repeated command would take back its own first attempt.
+        match self.intent.run_of(event.origin) {
+            Some(run) if !selector.names_session() && !selector.belongs_to_rows(event) => Role::Spared(run.id),
+            _ => Role::Selected,
+        }
+    }
+
+    fn note_selected(&mut self, event: &Event) {
+        let selector = &self.intent.selector;
+        self.footprint.add_kind(&Kind::of(event));
+        self.footprint.changes += u64::from(!selector.has_filter() && !selector.names_session());
+        if self.sessions.len() <= SESSIONS_NAMED && event.operation.is_of_document() {
+            self.sessions.insert(event.origin.map(|origin| origin.session));
+        }
+    }
+
+    /// Counts a change for the warnings of the plan, whether or not its document is followed.
+    fn note_surroundings(&mut self, event: &Event, role: Role) {
         let is_in_time = self.since < event.at && event.at <= self.until;
         if let Some(origin) = event.origin.filter(|origin| origin.is_transaction && is_in_time)
             && self.transactions.len() < limits::WRITE_DEPENDENCIES_MAX
@@ -91,53 +167,31 @@ impl<'a> Survey<'a> {
             *self.transactions.entry(origin.id()).or_default() += 1;
         }
 
-        let selector = &self.intent.selector;
-        let is_chosen = selector.follows(&event);
-        let run = self.intent.run_of(event.origin);
-        if let Some(run) = run {
+        if let Some(run) = self.intent.run_of(event.origin) {
             let last = self.last_writes.entry(run.id).or_insert(event.at);
             *last = event.at.max(*last);
+        } else if self.intent.selector.written_by.is_empty() {
+            let is_followed = role != Role::Context { is_followed: false };
+            let selected = (role == Role::Selected).then(|| Kind::of(event));
+            self.leftovers.add(event, is_followed, selected);
         }
+    }
 
-        // The writes of runs are selected only on request. Otherwise a repeated command would take back its own first attempt.
-        let is_skipped_run = run.is_some() && !selector.names_session() && !selector.belongs_to_rows(&event);
-        let fits = is_chosen && is_in_time && selector.admits(&event);
-        let is_candidate = fits && !is_skipped_run;
-        if fits && is_skipped_run {
-            self.skipped_runs.extend(run.map(|run| run.id.to_string()));
-        }
+    fn note_definition(&mut self, event: &Event, is_selected: bool) -> Result<(), RequestError> {
+        self.definitions.push((event.clone(), is_selected));
+        check_memory(
+            self.definitions.len() * DEFINITION_BYTES,
+            "the changes of definitions",
+            "narrow --ns-include",
+        )
+    }
 
-        let is_followed = is_chosen || journal.follows(event.collection);
-        let selected = is_candidate.then(|| Kind::of(&event));
-        if let Some(kind) = &selected {
-            self.footprint.add_kind(kind);
-            self.footprint.changes += u64::from(!selector.has_filter() && !selector.names_session());
-            if self.sessions.len() <= SESSIONS_NAMED && event.operation.is_of_document() {
-                self.sessions.insert(event.origin.map(|origin| origin.session));
-            }
+    fn note_kept(&mut self, event: &Event) {
+        self.with_kept_changes.insert(event.collection);
+        if self.intent.run_of(event.origin).is_none() {
+            let last = self.written_until.entry(event.collection).or_insert(event.at);
+            *last = event.at.max(*last);
         }
-        if run.is_none() && selector.written_by.is_empty() {
-            self.leftovers.add(&event, is_followed, selected);
-        }
-
-        if event.at <= self.since || !is_followed {
-            return Ok(());
-        }
-        if !event.operation.is_of_document() {
-            self.definitions.push((event.clone(), is_candidate));
-            check_memory(
-                self.definitions.len() * DEFINITION_BYTES,
-                "the changes of definitions",
-                "narrow --ns-include",
-            )?;
-        } else if !is_candidate {
-            self.with_kept_changes.insert(event.collection);
-            if run.is_none() {
-                let last = self.written_until.entry(event.collection).or_insert(event.at);
-                *last = event.at.max(*last);
-            }
-        }
-        journal.add(event, member, is_candidate).await
     }
 
     /// The sessions of the selected changes, as `--session` takes them.

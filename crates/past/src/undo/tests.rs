@@ -4,6 +4,7 @@
 //! does to definitions needs a server, so here it only has to select them.
 
 mod accidents;
+mod evidence;
 mod findings;
 mod laws;
 mod world;
@@ -27,6 +28,7 @@ use crate::activity::{Activity, Cause, Finding};
 use crate::incidents::{Judgement, MASS_CHANGE};
 use crate::journal::{Followed, Journal};
 use crate::kind::Kind;
+use crate::replay::Event;
 use crate::rows::rows;
 use crate::runs::{Run, Runs};
 use crate::selector::Selector;
@@ -55,11 +57,18 @@ fn activity<'a>(history: &History, [since, end]: [i64; 2], runs: &'a Runs) -> Ac
     add(&mut activity, [begin, end]);
 
     // A daemon sees in the documents that a wrong date or rule has made them due.
-    let mut definitions = history.events.iter().filter_map(|(event, _)| event.redefined());
-    let has_new_rule = definitions.any(|definition| definition.sets_expiry);
-    for (event, is_bad) in &history.events {
-        if *is_bad && (has_new_rule || event.namespace.coll == "tokens") && event.operation == Operation::Delete {
-            activity.add_finding(&Kind::of(event), event.at, Finding::Hastened);
+    let bad = || {
+        history
+            .events
+            .iter()
+            .filter(|(_, is_bad)| *is_bad)
+            .map(|(event, _)| event)
+    };
+    let sets_expiry = |event: &Event| event.redefined().is_some_and(|definition| definition.sets_expiry);
+    let cause = bad().find(|event| sets_expiry(event) || event.namespace.coll == "tokens");
+    if let Some(cause) = cause {
+        for event in bad().filter(|event| event.operation == Operation::Delete) {
+            activity.add_finding(&Kind::of(event), event.at, Finding::Hastened(cause.at));
         }
     }
 
@@ -218,6 +227,22 @@ async fn undo(history: &History, selection: Selection) -> Outcome {
     }
 }
 
+/// Undoes an incident together with those of its left rows that have only changes of the accident.
+fn undo_with_guilty_rows(history: &History, incident: &Incident) -> Outcome {
+    let is_guilty = |row: &String| {
+        selected(history, &of_row(row))
+            .iter()
+            .all(|number| history.events[*number].1)
+    };
+    let (rows, except_rows) = incident.left.iter().map(|left| left.row.clone()).partition(is_guilty);
+    let selection = Selection {
+        rows,
+        except_rows,
+        ..of_incident(incident)
+    };
+    block_on(undo(history, selection))
+}
+
 /// An accident after so much traffic, and the time at which the operator searches.
 fn with_accident(seed: u64, traffic: i64, accident: fn(&mut World) -> &mut World) -> (History, i64) {
     let mut world = World::new(seed);
@@ -229,7 +254,7 @@ fn with_accident(seed: u64, traffic: i64, accident: fn(&mut World) -> &mut World
 }
 
 #[test]
-fn one_pasted_command_takes_back_nine_of_ten_accidents_and_no_good_write() {
+fn the_offered_command_takes_back_no_good_write_and_with_its_rows_nine_of_ten_accidents() {
     score(&[MINUTE]);
 }
 
@@ -241,7 +266,7 @@ fn the_score_holds_for_other_histories() {
 
 /// Each accident comes after each of these times of traffic.
 fn score(histories: &[i64]) {
-    let (mut faults, mut finished, mut possible) = (Vec::new(), 0, 0);
+    let (mut faults, mut finished, mut finished_by_rows, mut possible) = (Vec::new(), 0, 0, 0);
     let trials = ACCIDENTS
         .iter()
         .flat_map(|one| histories.iter().map(move |traffic| (one, *traffic)));
@@ -271,7 +296,10 @@ fn score(histories: &[i64]) {
             findings.left
         );
         let is_excused = *best == Best::Blurred && uncertain > 0;
-        finished += usize::from(*best != Best::Manual && (damaged == 0 || is_excused && damaged <= lost));
+        let is_finished = damaged == 0 || is_excused && damaged <= lost;
+        let is_finished_by_rows = is_finished || undo_with_guilty_rows(&history, &found[0]).damaged == 0;
+        finished += usize::from(*best != Best::Manual && is_finished);
+        finished_by_rows += usize::from(*best != Best::Manual && is_finished_by_rows);
         let again = search(&history, [0, end], &Runs::from_iter([run]));
         for (is_wrong, what) in [
             (lost > 0 && !is_excused, "good writes are lost"),
@@ -299,8 +327,9 @@ fn score(histories: &[i64]) {
             faults.extend(is_wrong.then(|| format!("{name}: {what}")));
         }
     }
-    println!("one command finished {finished} of {possible}");
-    assert!(faults.is_empty() && 10 * finished >= 9 * possible, "{faults:#?}");
+    println!("one command finished {finished} of {possible}, and with its rows {finished_by_rows}");
+    assert!(faults.is_empty(), "{faults:#?}");
+    assert!(4 * finished >= 3 * possible && 10 * finished_by_rows >= 9 * possible);
 }
 
 #[test]

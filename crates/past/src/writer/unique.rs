@@ -49,7 +49,11 @@ impl UniqueIndex {
         let mut is_indexed = !self.is_sparse;
         for path in &self.paths {
             let mut found = Vec::new();
-            collect_values(crate::whole(document), &path.split('.').collect::<Vec<_>>(), &mut found);
+            collect_values(
+                crate::json::whole(document),
+                &path.split('.').collect::<Vec<_>>(),
+                &mut found,
+            );
             is_indexed |= !found.is_empty();
             if found.is_empty() {
                 found.extend(DocumentKey::of_id(kind::NULL, &[]));

@@ -216,9 +216,39 @@ fn repeat(changed: &BTreeMap<String, Option<Bson>>, before: &Fields, clean: &mut
             (Some(Bson::Array(old)), Some(Bson::Array(new)), Some(Bson::Array(own))) if new.starts_with(old) => {
                 own.extend_from_slice(&new[old.len()..]);
             }
+            (Some(Bson::Array(old)), Some(Bson::Array(new)), Some(Bson::Array(own))) if own != old => {
+                *own = repeated_edit(old, new, own).unwrap_or_else(|| new.clone());
+            }
             _ => _ = set(clean, path, value.clone()),
         }
     }
+}
+
+/// Makes the edit from `old` to `new` in `own`, by adding, replacing and removing the same elements. `None` if
+/// `own` lacks what it edits.
+fn repeated_edit(old: &[Bson], new: &[Bson], own: &[Bson]) -> Option<Vec<Bson>> {
+    let gone = Vec::from_iter(old.iter().filter(|element| !new.contains(element)));
+    let come = Vec::from_iter(new.iter().enumerate().filter(|(_, element)| !old.contains(element)));
+    if gone.len() + come.len() == 0 || !gone.iter().all(|element| own.contains(element)) {
+        return None;
+    }
+
+    let mut edited = own.to_vec();
+    for (index, element) in come {
+        let predecessor = new[..index]
+            .iter()
+            .rev()
+            .find_map(|earlier| edited.iter().position(|one| one == earlier));
+        let replaced = old.get(index).filter(|one| gone.contains(one));
+        let place = match replaced {
+            Some(replaced) => edited.iter().position(|one| one == replaced)?,
+            None if new[index..].iter().all(|one| !old.contains(one)) => edited.len(),
+            None => predecessor.map_or(0, |place| place + 1),
+        };
+        edited.insert(place, element.clone());
+    }
+    edited.retain(|element| !gone.contains(&element));
+    Some(edited)
 }
 
 /// Applies an update in the format of MongoDB 5.0 and later.

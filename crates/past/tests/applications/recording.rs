@@ -34,6 +34,22 @@ pub struct History {
     pub entries: Vec<(Bytes, Label)>,
 }
 
+impl History {
+    /// The same history in a backup that begins so many seconds before its accident; `None` without one.
+    pub fn begun_before_accident(mut self, seconds: u32) -> Option<History> {
+        let second_of = |entry: &Bytes| headwater_oplog::entry::position(entry).unwrap().ts.seconds();
+        let (first, _) = self.entries.iter().find(|(_, label)| *label == Label::Accident)?;
+        self.installed_at = self.installed_at.max(second_of(first) - seconds);
+
+        for (entry, label) in &mut self.entries {
+            if second_of(entry) <= self.installed_at {
+                *label = Label::Installation;
+            }
+        }
+        Some(self)
+    }
+}
+
 #[derive(Deserialize)]
 struct Recording {
     server: String,
@@ -45,6 +61,8 @@ struct Recording {
 struct Listed {
     name: String,
     kind: Kind,
+    /// Where a young backup begins.
+    installed_at: Option<u32>,
     searched_at: u32,
     entries: Vec<[usize; 2]>,
     accident: Vec<[usize; 2]>,
@@ -72,6 +90,7 @@ fn read(list: &Path) -> Vec<History> {
         entries.push(rest.split_to(length));
     }
 
+    let installed_at = |listed: &Listed| listed.installed_at.unwrap_or(recording.installed_at);
     let label = |listed: &Listed, number: usize| {
         let is_in = |ranges: &[[usize; 2]]| ranges.iter().any(|[from, to]| (*from..*to).contains(&number));
         let at = headwater_oplog::entry::position(&entries[number]).unwrap().ts;
@@ -79,7 +98,7 @@ fn read(list: &Path) -> Vec<History> {
             Label::Accident
         } else if is_in(&listed.incidental) {
             Label::Incidental
-        } else if at.seconds() <= recording.installed_at {
+        } else if at.seconds() <= installed_at(listed) {
             Label::Installation
         } else {
             Label::Good
@@ -91,7 +110,7 @@ fn read(list: &Path) -> Vec<History> {
             name: format!("{}/{}", list.file_stem().unwrap().display(), listed.name),
             kind: listed.kind,
             server: recording.server.clone(),
-            installed_at: recording.installed_at,
+            installed_at: installed_at(listed),
             searched_at: listed.searched_at,
             entries: numbers
                 .map(|number| (entries[number].clone(), label(listed, number)))

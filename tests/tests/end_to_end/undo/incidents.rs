@@ -1,4 +1,4 @@
-//! Accidents under the traffic of an application. The operator pastes what `changes` offers, and excludes what that leaves.
+//! Accidents under the traffic of an application. The operator pastes what `changes` offers, and decides the rows that it leaves.
 //!
 //! The unit tests of `headwater_past::undo` score many more, on generated histories.
 
@@ -59,7 +59,16 @@ impl Trial<'_> {
         println!("{shown}");
         ensure!(shown.contains(summary), "{shown}");
         let (_, offered) = shown.split_once("headwater undo ").with_context(|| shown.clone())?;
-        let except = site.except_left(&search, &shown).await?;
+        // The application neither inserts nor deletes, so such rows are the accident's.
+        let mut except = site.except_left(&search, &shown).await?;
+        for (row, summary) in shown
+            .lines()
+            .filter_map(|line| line.split_once(" row ")?.1.split_once(':'))
+        {
+            if summary.contains(" in shop.members") && !summary.contains("update") {
+                except = except.replace(&format!("--except-row {row}"), &format!("--row {row}"));
+            }
+        }
         let offered = offered.lines().next().unwrap_or_default().replace("URI", &site.uri) + &except;
         println!("{}", text(site.headwater, &format!("undo {offered} --yes")).await?);
 
@@ -131,7 +140,7 @@ impl Trial<'_> {
             {delete: 'members', deletes: [{q: {}, limit: 0}]}
             {insert: 'tmp_report', documents: [{_id: 1}]}
             {drop: 'tmp_report'}";
-        self.survives("195 deletions in shop.members", site.run("shop", tests))
+        self.survives("deletions in shop.members", site.run("shop", tests))
             .await?;
         self.survives("drop of the database b", site.run("b", "{dropDatabase: 1}"))
             .await?;

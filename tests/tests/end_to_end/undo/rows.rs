@@ -13,6 +13,9 @@ async fn expiry_is_only_a_row_and_an_incident_has_its_transaction_and_names_the_
     let site = Site::of(&shop);
 
     expiry_is_known_by_its_rule(&site).await?;
+    a_wrong_rule_has_all_its_passes(&site).await?;
+    a_view_that_is_filled_and_dropped_is_no_incident(&site).await?;
+    a_decision_without_writes_is_recorded(&site).await?;
     a_transaction_stays_whole_and_a_rare_row_is_left(&site).await
 }
 
@@ -47,6 +50,83 @@ async fn expiry_is_known_by_its_rule(site: &Site<'_>) -> Result<()> {
     let report = site.undo(&advised).await?;
     let back = logins.count_documents(doc! { "until": day(1) }).await?;
     ensure!(back == 70, "{back} after {advised}: {report}\n{shown}");
+    Ok(())
+}
+
+async fn a_wrong_rule_has_all_its_passes(site: &Site<'_>) -> Result<()> {
+    let events = site.collection("web.events");
+    let ttl = |seconds: i64| format!("{{collMod: 'events', index: {{name: 'ttl', expireAfterSeconds: {seconds}}}}}");
+    let index = "{createIndexes: 'events', indexes: [{key: {at: 1}, name: 'ttl', expireAfterSeconds: 25920000}]}";
+    site.run("web", index).await?;
+    let now_ms = i64::from(site.now().await?.seconds()) * 1000;
+    let event = |id: i32, age_ms: i64| doc! { "_id": id, "at": DateTime::from_millis(now_ms - age_ms) };
+    events.insert_many((0..200).map(|id| event(id, DAY_MS))).await?;
+    events.insert_one(event(-1, 0)).await?;
+
+    // The last pass takes a document that is younger than the rule. A user's deletion lies between the passes.
+    let since = site.now().await?;
+    site.run("web", &ttl(3600)).await?;
+    events.delete_many(doc! { "_id": { "$gte": 2 } }).await?;
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    events.delete_many(doc! { "_id": -1 }).await?;
+    events.insert_one(event(200, DAY_MS)).await?;
+    events.delete_many(doc! {}).await?;
+
+    let advised = site.advised(&format!("--since {since}")).await?;
+    site.run("web", &ttl(25_920_000)).await?;
+    let report = site.undo(&advised).await?;
+    ensure!(events.count_documents(doc! {}).await? == 201, "{report}");
+    ensure!(
+        report["evidence"][1] == json!({ "kind": "expiry", "changes": 201 }),
+        "{report}"
+    );
+    Ok(())
+}
+
+async fn a_view_that_is_filled_and_dropped_is_no_incident(site: &Site<'_>) -> Result<()> {
+    let since = site.now().await?;
+    let commands = "{createIndexes: 'view', indexes: [{key: {at: 1}, name: 'at'}]}
+        {aggregate: 'events', pipeline: [{$out: 'view'}], cursor: {}}
+        {drop: 'view'}";
+    site.run("web", commands).await?;
+    site.until_stored().await?;
+
+    let found = ask(site.headwater, &format!("changes --since {since}")).await?;
+    ensure!(found["incidents"] == json!([]), "{found}");
+
+    // A result that has replaced the documents of users is their only copy.
+    let commands = "{insert: 'notes', documents: [{_id: 1}]}
+        {aggregate: 'notes', pipeline: [{$out: 'notes'}], cursor: {}}";
+    site.run("web", commands).await?;
+    let drop = site.mistake("web", "{drop: 'notes'}").await?;
+    site.advised(&drop).await?;
+    let found = ask(site.headwater, &format!("changes {drop}")).await?;
+    ensure!(found["incidents"][0]["summary"] == "drop of web.notes", "{found}");
+    Ok(())
+}
+
+async fn a_decision_without_writes_is_recorded(site: &Site<'_>) -> Result<()> {
+    let events = site.collection("web.events");
+    let since = site.now().await?;
+    events.update_many(doc! {}, doc! { "$set": { "at": "wrong" } }).await?;
+    let advised = site.advised(&format!("--since {since}")).await?;
+    events
+        .update_one(doc! { "_id": 7 }, doc! { "$set": { "at": "later" } })
+        .await?;
+    refused(
+        site.headwater,
+        &site.line(&format!("{advised} --yes")),
+        12,
+        "1 conflict",
+    )
+    .await?;
+
+    // It needs no confirmation, and a dry run decides nothing.
+    for (option, state) in [(" --dry-run", "partly_undone"), ("", "undone")] {
+        ask(site.headwater, &site.line(&format!("{advised} --prefer later{option}"))).await?;
+        let found = ask(site.headwater, &format!("changes --since {since}")).await?;
+        ensure!(found["incidents"][0]["state"] == state, "{found}");
+    }
     Ok(())
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use headwater_protocol::incidents::Evidence;
+
 use super::*;
-use crate::activity::millis;
-use crate::replay::Event;
+use crate::time::millis;
 
 const SEEDS: u64 = 30;
 const COLLECTIONS: [&str; 4] = ["shop.users", "shop.products", "crm.leads", "hr.staff"];
@@ -130,6 +131,19 @@ fn only_a_transaction_adds_a_usual_kind_of_change() {
 }
 
 #[test]
+fn every_selected_change_has_evidence_and_a_guess_selects_one_kind() {
+    for_all_incidents(|history, incident, own| {
+        let counted: u64 = incident.evidence.iter().map(|count| count.changes).sum();
+        assert_eq!(counted, own.len() as u64, "{incident:?}");
+
+        let is_guessed = incident.evidence.iter().all(|count| count.kind == Evidence::Pace);
+        let kinds = BTreeSet::from_iter(own.iter().map(|number| Kind::of(&history.events[*number].0)));
+        assert!(!is_guessed || kinds.len() == 1, "{incident:?}");
+        1
+    });
+}
+
+#[test]
 fn no_incident_splits_a_transaction() {
     for_all_incidents(|history, _, own| {
         let transactions = BTreeSet::from_iter(own.iter().filter_map(|number| transaction(&history.events[*number].0)));
@@ -169,7 +183,7 @@ fn later_changes_or_their_absence_change_no_incident() {
 }
 
 #[test]
-fn each_rare_change_of_its_seconds_is_included_by_its_session_or_named_as_left() {
+fn each_rare_change_of_its_seconds_is_included_by_its_script_or_named_as_left() {
     for_all_incidents(|history, incident, own| {
         let events = Vec::from_iter(history.events.iter().map(|(event, _)| event));
         let mut by_kind = BTreeMap::<Kind, Vec<&Event>>::new();
@@ -196,12 +210,14 @@ fn each_rare_change_of_its_seconds_is_included_by_its_session_or_named_as_left()
         let mut named = 0;
         for (number, event) in events.iter().enumerate() {
             if seconds.contains(&time(event)) && !known.contains(&Kind::of(event)) && !own.contains(&number) {
-                let shares_session = event.origin.is_some_and(|origin| sessions.contains(&origin.session));
-                // The pool has the low numbers. A history of a minute shows only of a moment that its change is rare.
-                let is_of_script =
-                    event.origin.is_some_and(|origin| origin.session >> 64 > 4) && transaction(mass[0]).is_none();
-                let is_rare = is_of_script || mass.iter().all(|other| (time(other) - time(event)).abs() < 100);
-                assert!(!(shares_session && is_rare) && left.contains(&number), "{event:?}");
+                let session = event.origin.map(|origin| origin.session);
+                let mut of_session = events
+                    .iter()
+                    .filter(|other| other.origin.map(|origin| origin.session) == session);
+                // The pool has the low numbers.
+                let is_of_script = session.is_some_and(|session| session >> 64 > 4 && sessions.contains(&session))
+                    && of_session.all(|other| !known.contains(&Kind::of(other)));
+                assert!(!is_of_script && left.contains(&number), "{event:?}");
                 named += 1;
             }
         }

@@ -10,7 +10,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{CappedOrder, Change, ChangeBody, Record};
 use headwater_protocol::past::Operation;
 
-use crate::change_set::hash;
+use crate::hashing::hash;
 use crate::replay::{Detail, Event, Origin, Redefined};
 
 /// The documents of each collection at the begin.
@@ -26,7 +26,7 @@ type Edit = Rc<dyn Fn(i32, &mut Document)>;
 
 #[derive(Clone)]
 enum Action {
-    Insert,
+    Insert(Rc<Document>),
     Update(Edit),
     Replace(Edit),
     Delete,
@@ -78,6 +78,17 @@ impl History {
             .take_while(|(_, (event, _))| event.at <= position);
         earlier.for_each(|(write, _)| _ = write.apply(&mut data));
         data
+    }
+
+    /// Each change with its document before and after it.
+    pub fn versions(&self) -> impl Iterator<Item = (&Event, [Option<Bytes>; 2])> {
+        let mut data = self.start.clone();
+        self.writes.iter().zip(&self.events).map(move |(write, (event, _))| {
+            let state = |data: &Data| data.get(&(write.name.clone(), write.id)).map(|one| encoded(one));
+            let before = state(&data);
+            write.apply(&mut data);
+            (event, [before, state(&data)])
+        })
     }
 }
 
@@ -216,7 +227,13 @@ impl World {
     }
 
     pub fn insert(&mut self, name: &str, ids: impl IntoIterator<Item = i32>) -> &mut World {
-        self.plan(name, ids, Action::Insert)
+        self.plan(name, ids, Action::Insert(Rc::default()))
+    }
+
+    /// Inserts one document with a new id and these fields.
+    pub fn add_with(&mut self, name: &str, fields: Document) -> &mut World {
+        self.next_id += 1;
+        self.plan(name, [self.next_id - 1], Action::Insert(Rc::new(fields)))
     }
 
     /// Inserts documents with new ids.
@@ -251,11 +268,16 @@ impl World {
     }
 
     pub fn replace(&mut self, name: &str, ids: impl IntoIterator<Item = i32>) -> &mut World {
-        self.plan(
-            name,
-            ids,
-            Action::Replace(Rc::new(|_, document| _ = document.insert("price", -1))),
-        )
+        self.replace_with(name, ids, |_, document| _ = document.insert("price", -1))
+    }
+
+    pub fn replace_with(
+        &mut self,
+        name: &str,
+        ids: impl IntoIterator<Item = i32>,
+        edit: impl Fn(i32, &mut Document) + 'static,
+    ) -> &mut World {
+        self.plan(name, ids, Action::Replace(Rc::new(edit)))
     }
 
     pub fn define(&mut self, name: &str, operation: Operation) -> &mut World {
@@ -342,11 +364,12 @@ impl Planned {
             place: order,
         };
         let (operation, record) = match &self.action {
-            Action::Insert if data.contains_key(&place) => return None,
-            Action::Insert => (
-                Operation::Insert,
-                whole(data.entry(place).or_insert(Rc::new(doc! { "_id": self.id }))),
-            ),
+            Action::Insert(_) if data.contains_key(&place) => return None,
+            Action::Insert(fields) => {
+                let mut document = doc! { "_id": self.id };
+                document.extend(Document::clone(fields));
+                (Operation::Insert, whole(data.entry(place).or_insert(Rc::new(document))))
+            }
             Action::Delete => data.remove(&place).map(|_| (Operation::Delete, Record::Deleted))?,
             Action::Replace(edit) => {
                 edit(self.id, Rc::make_mut(data.get_mut(&place)?));

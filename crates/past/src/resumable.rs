@@ -1,0 +1,36 @@
+//! Work on one instant that can continue after an error.
+
+use std::collections::BTreeSet;
+
+use headwater_model::limits;
+use headwater_oplog::key::DocumentKey;
+use headwater_point::naming::Namespaces;
+use headwater_protocol::error::RequestError;
+use headwater_query::Filter;
+
+use crate::dataset::Dataset;
+use crate::lines::Lines;
+
+/// Work on one instant that remembers how far it has come.
+pub trait Resumable: Send + Sync {
+    /// The collections whose documents it reads.
+    fn collections(&self) -> Namespaces;
+
+    /// The keys of all documents of users that it reads, if they are few. The collation of a collection can widen them, so
+    /// the answer without a `dataset` is a guess.
+    fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>>;
+
+    /// Does the remaining work. After an error of the stores it can be called with another dataset of the same instant.
+    fn resume(&mut self, dataset: &Dataset, out: &Lines) -> impl Future<Output = Result<(), RequestError>> + Send;
+}
+
+/// The keys of all documents that can match, if a filter names a few values of `_id`.
+pub(crate) fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
+    let points = filter
+        .id_ranges()
+        .into_iter()
+        .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
+    points
+        .collect::<Option<BTreeSet<_>>>()
+        .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
+}
