@@ -87,7 +87,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     assert.deepEqual(await orders.find().sort("_id").toArray(), [...sampleOrders(90), { _id: 91 }]);
   });
 
-  journey("a row of changes is undone, with its conflict, and that undo too", async (user) => {
+  journey("a row of changes is undone, its conflict is decided, and that undo is undone too", async (user) => {
     await shop.add("shop");
     const orders = shop.collection(`undone-${device}`);
     await orders.insertMany(sampleOrders(9));
@@ -114,13 +114,20 @@ for (const device of ["mouse", "keyboard"] as const) {
     assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 8);
     await user.press("Start undo");
     await user.sees("Everything is reverted except for 1 conflict.");
+    const undoOfUndo = (await user.find("link", "Undo this undo").getAttribute("href")) ?? "";
+    await user.press("Back");
+    await user.find("combobox", "If a later write changed the same field").selectOption("later");
+    await user.type("Connection string", source.uri);
+    await user.next("Review");
+    await user.press("Record as undone");
+    await user.sees("The undo is complete.");
     const later = [{}, { status: "found" }, { customer: 99 }];
     assert.deepEqual(
       await all(),
       sampleOrders(9).map((order, index) => ({ ...order, ...later[index] })),
     );
     await shop.stored();
-    await user.follow("Undo this undo");
+    await user.open(undoOfUndo.replace("#/", ""));
     await review();
     await user.press("Start undo");
     await user.sees("The undo is complete.");

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { Position, UndoConflict, UndoRequest, UndoView } from "../../generated/api";
+import type { Evidence, Position, UndoConflict, UndoRequest, UndoView } from "../../generated/api";
 import type { Lines } from "../api/lines";
 import { hostsOf, undoCommand, withDeployment } from "../model/commands";
 import { shellValue } from "../model/document";
@@ -44,10 +44,26 @@ async function receive(lines: Lines, onProgress?: (report: Report) => void) {
   return report;
 }
 
+const EVIDENCE: Record<Evidence, string> = {
+  command: "proof: the same command or transaction",
+  expiry: "proof: expiry by the incident's TTL or dates",
+  script: "proof: a session that did nothing else",
+  new_value: "values: one that the earlier traffic never wrote",
+  reference: "values: references between the documents",
+  pace: "a guess: the same kind, at the same pace",
+};
+
+const evidenceOf = ({ evidence = [] }: UndoView) =>
+  evidence.map(({ kind, changes }) => `${counted(changes, "change")} by ${EVIDENCE[kind]}`).join("; ");
+
 const conflictsOf = (view: UndoView) => view.conflicts + view.definition_conflicts;
 
+const isComplete = (view: UndoView) => conflictsOf(view) === 0 && !view.left?.length;
+
 function shortfall(view: UndoView) {
-  if (view.left?.length) return "Damage of the incident is left.";
+  const rows = view.left_rows?.length ?? 0;
+  if ((view.left?.length ?? 0) > rows) return "Damage of the incident is left.";
+  if (rows > 0) return `The incident has ${counted(rows, "undecided row")}.`;
   return `Everything is reverted except for ${counted(conflictsOf(view), "conflict")}.`;
 }
 
@@ -67,9 +83,14 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
     const selection = { ...request.selection, until: plan?.until };
     return receive(api.undo({ ...request, selection, dry_run: false }, abort), follow);
   }
+  async function record(abort: AbortSignal) {
+    const selection = { ...request.selection, until: plan?.until };
+    const report = await receive(api.undo({ ...request, selection, record_decision: true }, abort), follow);
+    if (report?.view.write) throw new Error("The documents have changed since the plan. Go back, and plan again.");
+  }
 
   if (isDone && progress) {
-    const isWhole = conflictsOf(progress.view) === 0 && !progress.view.left?.length;
+    const isWhole = isComplete(progress.view);
     return (
       <>
         <Notice tone={isWhole ? "good" : "warning"}>
@@ -85,7 +106,16 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
       </>
     );
   }
-  if (!plan || plan.view.write + plan.view.definitions.length === 0) {
+  const hasWork = plan && plan.view.write + plan.view.definitions.length > 0;
+  if (plan && !hasWork && isComplete(plan.view) && (request.selection.incident || request.prefer)) {
+    return (
+      <Form submit="Record as undone" buttons={back} onSubmit={() => run(record)}>
+        <Notice tone="info">There is nothing to write.</Notice>
+        <Counts report={plan} label="To write" />
+      </Form>
+    );
+  }
+  if (!plan || !hasWork) {
     return (
       <>
         <Loaded from={loading}>{() => <Notice tone="info">There is nothing to write.</Notice>}</Loaded>
@@ -100,6 +130,7 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
       <Facts
         of={{
           Selected: `${counted(plan.view.changes, "change")} of ${counted(plan.view.documents, "document")}`,
+          Evidence: evidenceOf(plan.view) || null,
           After: plan.from && <Instant at={{ position: plan.from }} />,
           "Up to": plan.until && <Instant at={plan.until} />,
           Collections: <UserText>{plan.view.namespaces.join(", ")}</UserText>,
