@@ -8,6 +8,7 @@ mod effects;
 mod fork;
 mod jobs;
 mod repairs;
+mod sample;
 mod stepwise;
 #[cfg(test)]
 mod tests;
