@@ -83,8 +83,8 @@ pub struct Restore {
     /// snapshot id or its suffix, or an oplog position T,I
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = typed_at, add = complete::points_in_time())]
     at: TypedAt,
-    /// Restore to the MongoDB deployment at this URI. Other local users can see a password here; omit it to be
-    /// prompted, or use --to-uri-file
+    /// Restore to the replica set, mongos or server at this URI. Other local users can see a password here; omit it
+    /// to be prompted, or use --to-uri-file
     #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
     to_uri: Option<String>,
     /// Read --to-uri from this file; - for standard input
@@ -345,6 +345,7 @@ impl Restore {
         done.plan.after_losses = plan.after_losses;
         done.plan.server = plan.server;
         done.plan.search_indexes = plan.search_indexes;
+        done.plan.sharding_commands = plan.sharding_commands;
         done.plan.rules = plan.rules;
 
         if self.to_dbpath.is_some() {

@@ -94,7 +94,10 @@ impl Standby {
 
     /// Fails if the server cannot be the target of a follower.
     pub async fn check(&self, blocks_writes: bool) -> Result<(), FollowError> {
-        let why = if !self.about.in_a_set {
+        let why = if self.about.sharded {
+            "it is a mongos, and a standby must be a replica set; name one, or omit --follow to restore into this cluster \
+             once"
+        } else if !self.about.in_a_set {
             "it is no replica set, and a follower needs transactions; start it with --replSet, which also works \
              with one member"
         } else if blocks_writes && !Features::of(&self.about).guards_writes() {

@@ -162,6 +162,7 @@ features! {
         TextPieces: "The control state keeps a long cursor or long rules of a restore, in pieces.",
         EarlyExpiryChoices: "A snapshot of a sharded cluster can be kept or given a date before it is complete.",
         RecordedDecisions: "An undo that has nothing to write records that it has settled its selection.",
+        RestoresThroughMongos: "A restore writes through a mongos, and shards the collections there.",
     }
 }
 

@@ -29,7 +29,7 @@ use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 use crate::definitions;
 use crate::naming::Namespaces;
 use crate::source::{PointInTimeCollection, Rows, Source, SourceError};
-use rows::{CappedRows, KeyedRows, source_error};
+use rows::{CappedRows, KeyedRows, PickedRows, source_error};
 
 pub use detached::{Detached, Recorder};
 pub use stand_in::{Rebuilt, StandIn};
@@ -484,6 +484,7 @@ pub fn described(
         is_estimate: !count.is_exact,
         namespace: namespace.clone(),
         is_partial: collection.is_partial(),
+        sharding: None,
     })
 }
 
@@ -584,6 +585,11 @@ impl Source for PointInTimeData {
             Some(stand_in) => stand_in.wrap_rows(rows, uuid, after),
             None => rows,
         })
+    }
+
+    async fn sample<'a>(&'a self, uuid: CollectionUuid, stride: u64) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        let keys = self.head.sample_keys(uuid, stride).await.map_err(source_error)?;
+        Ok(Box::new(PickedRows::new(&self.head, uuid, keys)))
     }
 }
 

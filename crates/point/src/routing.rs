@@ -4,12 +4,13 @@
 //! * [`catalog`] binds names to UUIDs and to the parts on the shards. While the cluster is inside one of the [`operations`]
 //!   on its catalog, that needs the [`history`] of the members.
 //! * [`Merged`] presents the result as one source, and [`Owned`] the share of one shard.
+//! * [`Sharding`] is what another cluster needs to shard a collection in the same way, and [`statements`] tell users the rest.
 //!
 //! | collection of `config` | fields that are read |
 //! |---|---|
 //! | `shards` | `_id` the name, `host`; `topologyTime` from 5.0 on |
 //! | `databases` | `_id`, `primary`: the shard with all collections that are not sharded |
-//! | `collections` | `_id` the namespace, `uuid`, `key`; `dropped` before 5.0, `unsplittable` from 8.0 on |
+//! | `collections` | `_id` the namespace, `uuid`, `key`, `unique`, settings of the balancer; `dropped` before 5.0, `unsplittable` from 8.0 on |
 //! | `chunks` | `uuid` (before 5.0 `ns`), `min`, `shard` |
 //!
 //! A shard also holds documents that it does not own: those of chunks that are being moved to it, and those of chunks that it
@@ -21,6 +22,8 @@ mod merged;
 pub mod operations;
 mod owned;
 mod shard_key;
+mod sharding;
+pub mod statements;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +39,7 @@ use crate::source::{Source, SourceError, rows_by_name};
 pub use merged::{Merged, Repeats};
 pub use owned::Owned;
 pub use shard_key::ShardKey;
+pub use sharding::Sharding;
 
 /// Why the routing tables cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -110,8 +114,8 @@ pub struct Routing {
 pub struct Table {
     uuid: CollectionUuid,
     key: ShardKey,
-    /// Whether users know it as unsharded. From 8.0 on, such a collection has one chunk once it was moved.
-    is_unsplittable: bool,
+    /// `None` if users know it as unsharded. From 8.0 on, such a collection has one chunk once it was moved.
+    sharding: Option<Arc<Sharding>>,
     /// The lower bound of each chunk, and the shard that owns it. A chunk ends where the next one begins.
     chunks: BTreeMap<Vec<u8>, Arc<str>>,
 }
@@ -190,13 +194,13 @@ impl Routing {
                 .collect();
             let chunks = bounds.map_err(|_| malformed("config.chunks", &collection))?;
 
-            let is_unsplittable = collection.get_bool("unsplittable").unwrap_or(false);
+            let sharding = Sharding::read(&key, &collection).map(Arc::new);
             routing.tables.insert(
                 namespace,
                 Arc::new(Table {
                     uuid,
                     key,
-                    is_unsplittable,
+                    sharding,
                     chunks,
                 }),
             );

@@ -154,6 +154,10 @@ impl Source for Skipping {
             })
         })
     }
+
+    async fn sample<'a>(&'a self, uuid: CollectionUuid, stride: u64) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        self.source.sample(uuid, stride).await
+    }
 }
 
 struct SkippingRows<'a> {

@@ -11,6 +11,7 @@ use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::definitions;
+use crate::routing::Sharding;
 
 pub use headwater_head::loss::shown_id;
 
@@ -35,6 +36,8 @@ pub struct PointInTimeCollection {
     pub is_estimate: bool,
     /// Whether the backup lacks its documents; see [`headwater_head::Collection::is_partial`].
     pub is_partial: bool,
+    /// How it is sharded, if it is read from a whole cluster.
+    pub sharding: Option<Arc<Sharding>>,
 }
 
 impl PointInTimeCollection {
@@ -49,6 +52,7 @@ impl PointInTimeCollection {
             bytes: 0,
             is_estimate: false,
             is_partial: false,
+            sharding: None,
         }
     }
 
@@ -255,6 +259,12 @@ pub trait Source: Send + Sync {
 
     /// The documents of a collection after the given key, or from the first.
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError>;
+
+    /// About one document for every `stride` bytes of a collection, as [`Source::rows`] would give it, but in any order and without
+    /// a key to continue at. A source that cannot skip gives all.
+    async fn sample<'a>(&'a self, uuid: CollectionUuid, _stride: u64) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        self.rows(uuid, None).await
+    }
 }
 
 /// All documents of the collection with a name; `None` if there is none.

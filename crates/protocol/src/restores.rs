@@ -325,6 +325,10 @@ pub struct RestorePlanView {
     /// The search and vector indexes that the target is to have. A restore that was started lists only the first ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub search_indexes: Vec<PlannedSearchIndex>,
+    /// Statements for mongosh that add what the restore lacks of the sharding: the shard keys for a dump, and zones and settings of
+    /// the balancer for a dump or a mongos. A restore that was started lists none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sharding_commands: Vec<String>,
     /// Collections that will delete documents by their age at the target, for people.
     #[serde(default)]
     pub expiring: Vec<String>,
@@ -383,6 +387,9 @@ pub struct PlannedNamespace {
     /// Whether `documents` is an estimate, as `bytes` always is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_estimate: bool,
+    /// Its shard key in the backup, such as `{ "customer": 1 }, unique`. Only a mongos or a new cluster gets that key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard_key: Option<String>,
 }
 
 /// A search or vector index.

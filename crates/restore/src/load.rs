@@ -4,6 +4,7 @@
 //! 1. The target is checked and all names are claimed before anything is written, so that a rejection leaves no trace.
 //! 2. All collections of a round (see `schedule`) are created and the cursor is saved before any document is written. So a resumed
 //!    load knows which collections are its own, and rejects those that another client created meanwhile instead of dropping them.
+//!    Behind a mongos, each is sharded and spread at once, while its chunks are empty and cheap to move (see `sharding`).
 //! 3. Documents are written into collections without secondary indexes, several collections and batches at once. Capped
 //!    collections take one batch after the other, because their order is part of the data.
 //! 4. Each collection is counted before its indexes are built and its expiry is switched on: a TTL index or
@@ -20,6 +21,7 @@
 //! not be reached. The [`Cursor`] records how far each collection is, and a load that gets its cursor back continues there.
 //! Batches that may have arrived before are sent again; a document that exists already is then one of ours.
 
+mod about;
 mod accounts;
 mod address;
 mod advice;
@@ -48,6 +50,8 @@ mod schedule;
 mod search_indexes;
 mod server;
 pub(crate) mod server_settings;
+mod sharding;
+mod spread;
 pub mod target;
 mod transaction;
 pub mod transaction_writer;
@@ -64,7 +68,7 @@ use futures::stream::FuturesUnordered;
 use headwater_model::Namespace;
 use headwater_point::naming::{Chosen, Item, Kind};
 use headwater_point::source::Source;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 use crate::reconcile::{Written, reconcile};
@@ -101,7 +105,7 @@ const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How a load is carried out.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Insert commands that run at once.
+    /// Insert commands that run at once; behind a mongos, for each shard.
     pub writers: usize,
     /// Collections that are loaded at once.
     pub collections: usize,
@@ -109,6 +113,8 @@ pub struct Settings {
     pub drop: bool,
     /// Whether a replacement may be built under a temporary name. A daemon before feature level 3 could not resume that.
     pub sets_aside: bool,
+    /// Whether the target may be a mongos. A daemon before feature level 6 could not resume that.
+    pub takes_mongos: bool,
     /// Whether the target may be older than the source. It cannot take time series then, and options that it does not
     /// know are replaced.
     pub allow_older_target: bool,
@@ -137,6 +143,7 @@ impl Settings {
             collections: 4,
             drop: false,
             sets_aside: true,
+            takes_mongos: true,
             allow_older_target: false,
             keep_uuids: false,
             leaves_out: true,
@@ -241,6 +248,7 @@ async fn load_unboxed(
     } = schedule(chosen, &survey, settings, &cursor);
     let mut remarks = chosen.remarks.clone();
     remarks.extend(survey.leftovers_remark(chosen));
+    remarks.extend(sharding::warnings(&items, &survey, settings.drop));
 
     // Only the first attempt can list the target's search indexes, since they vanish with the replaced collections.
     let resumed = cursor != Cursor::default();
@@ -260,7 +268,8 @@ async fn load_unboxed(
         settings,
         features: survey.features,
         survey: &survey,
-        writers: Semaphore::new(settings.writers.max(1)),
+        writers: Semaphore::new(survey.writers(settings)),
+        migration: Mutex::default(),
         resumed,
         progress: ProgressStore::new(cursor, observer),
         outcomes,
@@ -306,6 +315,7 @@ pub(crate) async fn confirm_again(
         features: survey.features,
         survey: &survey,
         writers: Semaphore::new(0),
+        migration: Mutex::default(),
         resumed: true,
         items: schedule(chosen, &survey, settings, &cursor).items,
         progress: ProgressStore::new(cursor, observer),
@@ -337,6 +347,9 @@ struct Load<'a> {
     features: Features,
     survey: &'a Survey,
     writers: Semaphore,
+    /// Held while chunks move, since a shard takes part in one migration at a time. It has how long the load has waited for those
+    /// of others.
+    migration: Mutex<Duration>,
     /// Whether an earlier attempt may have written something.
     resumed: bool,
     progress: ProgressStore<'a>,
@@ -583,7 +596,7 @@ impl Load<'_> {
                 to: item.to.clone(),
                 documents,
                 bytes,
-                indexes: plan.indexes.len() as u64,
+                indexes: plan.secondary_indexes(),
             });
         }
 

@@ -266,6 +266,7 @@ fn collection(name: &str) -> PointInTimeCollection {
         bytes: 0,
         is_estimate: false,
         is_partial: false,
+        sharding: None,
     }
 }
 

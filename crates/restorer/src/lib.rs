@@ -50,6 +50,7 @@ pub mod read_back;
 mod request;
 mod rules;
 pub mod runner;
+mod sharding;
 mod shared;
 mod stored;
 pub mod subject;

@@ -116,6 +116,7 @@ pub(super) async fn view(
         accounts: chosen.accounts.clone(),
         not_requested: chosen.not_requested,
         search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
+        sharding_commands: Vec::new(),
         behind: None,
         after_losses: Vec::new(),
         time_doubt: None,
@@ -190,6 +191,10 @@ fn planned_namespace(item: &Item) -> PlannedNamespace {
         documents: item.data.as_ref().map_or(0, |data| data.documents),
         bytes: item.data.as_ref().map_or(0, |data| data.bytes),
         is_estimate: item.data.as_ref().is_some_and(|data| data.is_estimate),
+        shard_key: item
+            .data
+            .as_ref()
+            .and_then(|data| Some(data.sharding.as_ref()?.text(data))),
     }
 }
 

@@ -37,6 +37,7 @@ use super::materialize::{head_error, materialize};
 use super::plan::{oplog_until, plan_at, view};
 use super::read_back::provenance;
 use super::request::{chosen, selection};
+use super::sharding::ShardingAdvice;
 use super::subject::Subject;
 use super::target::{RestoreContents, refuse_stray_database};
 use crate::rules::plan::Trial;
@@ -281,8 +282,10 @@ async fn plan_once(
 
     let mut view = view(request, &outline.plans, &chosen).await?;
     view.time_doubt = time_doubt.map(|doubt| doubt.to_string());
+    let mut sharding = ShardingAdvice::default();
     if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
         cluster::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
+        sharding = ShardingAdvice::of(&*catalog.config, &chosen, request).await?;
     }
 
     let lost = outliner.lost.into_inner();
@@ -301,6 +304,7 @@ async fn plan_once(
         source: outline.source,
         version,
         chosen,
+        sharding,
     };
     let is_futile = try_contents(subject, &request, &contents, &mut view).await? == TrialOutcome::NoneAfterLoss;
     if request.verify {

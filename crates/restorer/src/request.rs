@@ -124,6 +124,7 @@ pub fn load_settings(request: &RestoreRequest, source_version: &str, level: Leve
         drop: request.drop,
         reads_back: request.verify,
         sets_aside: level.has(Feature::ReplaceByRename),
+        takes_mongos: level.has(Feature::RestoresThroughMongos),
         allow_older_target: request.allow_older_target,
         // A node of the first release has no field for what was left out.
         leaves_out: level.has(Feature::RestoreOmissions),

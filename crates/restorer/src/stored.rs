@@ -63,7 +63,9 @@ fn shorten_view(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     const NUMBERS_AND_FIELDS: usize = 100;
     let mut used = 0;
     let fits = view.namespaces.iter().take_while(|namespace| {
-        used += namespace.from.len() + namespace.to.len() + NUMBERS_AND_FIELDS;
+        // Escaping may double the key.
+        let key_bytes = namespace.shard_key.as_ref().map_or(0, |key| 2 * key.len());
+        used += namespace.from.len() + namespace.to.len() + key_bytes + NUMBERS_AND_FIELDS;
         used <= budget
     });
     let left_out = view.namespaces.split_off(fits.count());
@@ -71,7 +73,8 @@ fn shorten_view(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     view.bytes_left_out += left_out.iter().map(|namespace| namespace.bytes).sum::<u64>();
 
     view.backup_filter = first_lines(view.backup_filter.as_slice()).pop();
-    // Viewers and support bundles see this view, and a filter may quote personal data.
+    // Viewers and support bundles see this view, and a filter or the bounds of a zone may quote personal data.
+    view.sharding_commands.clear();
     if let Some(rules) = &mut view.rules {
         rules.collections.clear();
         rules.trial = None;
@@ -158,6 +161,7 @@ mod tests {
             accounts: vec!["user shop.app".to_owned(); 1000],
             not_requested: Default::default(),
             search_indexes: Vec::new(),
+            sharding_commands: Vec::new(),
             expiring: Vec::new(),
             behind: None,
             after_losses: Vec::new(),
@@ -219,6 +223,7 @@ mod tests {
             documents: 1,
             bytes: 7,
             is_estimate: false,
+            shard_key: None,
         });
         let short = shorten_view(view(namespaces.collect()), VIEW_KEPT_BYTES);
         assert_eq!(short.namespaces.len() as u64 + short.namespaces_left_out, 10_000);

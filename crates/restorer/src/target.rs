@@ -15,6 +15,7 @@ use headwater_restore::load::{LoadError, Target, predict_errors, stray_database}
 
 use super::losses;
 use super::request::load_settings;
+use super::sharding::{Receiver, ShardingAdvice};
 
 /// What a plan would restore: the outline of the backup, and the selection from it. A target is checked against this.
 pub struct RestoreContents {
@@ -22,6 +23,7 @@ pub struct RestoreContents {
     /// The version of the source's servers.
     pub(super) version: String,
     pub(super) chosen: Chosen,
+    pub(super) sharding: ShardingAdvice,
 }
 
 /// Rejects a target address with a database in its path, unless it is the database of the login: the user may expect
@@ -58,7 +60,10 @@ impl RestoreContents {
         view: &mut RestorePlanView,
     ) -> Result<Option<Target>, RequestError> {
         let uri = match &request.to {
-            Destination::Archive => return Ok(None),
+            Destination::Archive => {
+                self.sharding.add_to(view, Receiver::Dump);
+                return Ok(None);
+            }
             Destination::Dbpath(_) => {
                 dbpath::foresee(&*self.source, &self.chosen, view).await?;
                 return Ok(None);
@@ -82,6 +87,10 @@ impl RestoreContents {
             // The target may still be starting.
             Err(LoadError::Unreachable { target, detail }) => {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
+                // It may turn out to be a mongos, and no later plan is shown.
+                if !view.members.is_empty() {
+                    self.sharding.add_to(view, Receiver::Mongos);
+                }
                 return Ok(None);
             }
             Err(error) => {
@@ -102,6 +111,13 @@ impl RestoreContents {
         view.unchecked = prediction.unchecked;
         view.remarks.extend(prediction.remarks);
         view.left_out.extend(prediction.left_out);
+
+        let receiver = if prediction.is_mongos {
+            Receiver::Mongos
+        } else {
+            Receiver::ReplicaSet
+        };
+        self.sharding.add_to(view, receiver);
         Ok(Some(target))
     }
 }

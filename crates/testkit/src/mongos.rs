@@ -1,6 +1,6 @@
 //! One mongos process on a free port of the loopback interface.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
@@ -13,7 +13,9 @@ use crate::replica_set::ReplicaSet;
 #[derive(Debug)]
 pub struct Mongos {
     port: u16,
-    _process: Process,
+    log: PathBuf,
+    command: Command,
+    process: Process,
 }
 
 impl Mongos {
@@ -37,8 +39,21 @@ impl Mongos {
         process.until_it_listens(port, &log).await?;
         Ok(Mongos {
             port,
-            _process: process,
+            log,
+            command,
+            process,
         })
+    }
+
+    /// Kills the process.
+    pub fn kill(&mut self) -> Result<()> {
+        self.process.kill()
+    }
+
+    /// Starts a mongos that was killed, on the same port.
+    pub async fn start_again(&mut self) -> Result<()> {
+        self.process = Process::start("mongos", &mut self.command)?;
+        self.process.until_it_listens(self.port, &self.log).await
     }
 
     /// The port that it listens on.

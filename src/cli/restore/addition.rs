@@ -55,7 +55,6 @@ impl Restore {
         }
         words.extend(self.from.as_typed());
 
-        // The target comes last, since it may end in a pipe.
         let command = advice::command(&words.join(" "));
         Some(format!("to add the {what}: {command} {}", self.target_of_addition()))
     }
@@ -69,7 +68,7 @@ impl Restore {
         match self.destination() {
             Destination::Uri(uri) if redact::argument(&uri) == uri => format!("--to-uri {}", quoted(&uri)),
             // Only a mongos may write to a cluster that is complete.
-            to if to.new_cluster().is_some() => "--to-archive - | mongorestore --archive --uri MONGOS".to_owned(),
+            to if to.new_cluster().is_some() => "--to-uri MONGOS".to_owned(),
             _ => "--to-uri URI".to_owned(),
         }
     }

@@ -93,6 +93,10 @@ impl Restore {
             ("leaves out", &plan.lost),
             ("leaves out", &plan.left_out),
             ("note", &plan.remarks),
+            (
+                "afterwards",
+                &plan.sharding_commands.iter().map(|line| printable(line)).collect(),
+            ),
             ("unchecked", &plan.unchecked),
         ];
         for (name, lines) in lists {
@@ -155,6 +159,18 @@ impl Restore {
         }
         for command in search_commands(done) {
             text.push_str(&format!("in mongosh: {command}\n"));
+        }
+        if !done.plan.sharding_commands.is_empty() {
+            let lack = match self.destination() {
+                Destination::Archive => {
+                    "a dump has no shard keys; after mongorestore, these statements add the sharding"
+                }
+                _ => "zones and settings of the balancer are not restored; these statements add them",
+            };
+            text.push_str(&format!("note: {lack}\n"));
+        }
+        for command in &done.plan.sharding_commands {
+            text.push_str(&format!("in mongosh: {}\n", printable(command)));
         }
         if let Some(advice) = self.addition(&done.plan) {
             text.push_str(&format!("{advice}\n"));
@@ -251,12 +267,18 @@ pub(super) fn abbreviate_list(names: &[String]) -> String {
 
 /// The restored namespaces, one a line.
 fn namespaces_text(plan: &RestorePlanView) -> String {
+    let mut columns = vec!["in the backup", "at the target", "documents", "data"];
+    let has_keys = plan.namespaces.iter().any(|ns| ns.shard_key.is_some());
+    if has_keys {
+        columns.push("shard key");
+    }
+
     let rows = plan
         .namespaces
         .iter()
         .take(NAMESPACES_SHOWN)
         .map(|ns| {
-            vec![
+            let mut row = vec![
                 ns.from.clone(),
                 ns.to.clone(),
                 if ns.is_estimate {
@@ -265,14 +287,14 @@ fn namespaces_text(plan: &RestorePlanView) -> String {
                     ns.documents.to_string()
                 },
                 bytes(ns.bytes),
-            ]
+            ];
+            if has_keys {
+                row.push(printable(ns.shard_key.as_deref().unwrap_or("-")));
+            }
+            row
         })
         .collect();
-    let namespaces = table(
-        &["in the backup", "at the target", "documents", "data"],
-        rows,
-        "No namespace is selected.",
-    );
+    let namespaces = table(&columns, rows, "No namespace is selected.");
     let hidden = plan.namespaces.len().saturating_sub(NAMESPACES_SHOWN) as u64 + plan.namespaces_left_out;
     match hidden {
         0 => namespaces,

@@ -2,5 +2,6 @@
 
 mod backup;
 mod checkpoints;
+mod mongos;
 pub mod points_in_time;
 mod restore;

@@ -1,7 +1,7 @@
 //! MongoDB from 7.0 on, as source and as target.
 
-mod clusters;
+pub mod clusters;
 pub mod double;
 mod doubled;
 mod replica_sets;
-mod steps;
+pub mod steps;

@@ -1,11 +1,11 @@
 //! Reads the documents of a collection in the order in which a restore gives them: by key, or in the order of insertion.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_set};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use headwater_head::{Head, HeadError, Ranges, Scan, Scanned};
 use headwater_host::spawn::{Spawn, spawn};
 use headwater_model::{CollectionUuid, limits};
@@ -148,6 +148,39 @@ impl Rows for KeyedRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let documents = self.next_documents().await?.into_iter();
         Ok(documents.map(|(key, doc, _)| Row { key: key.0, doc }).collect())
+    }
+}
+
+/// Reads the documents with some keys, as far as they exist.
+pub(super) struct PickedRows<'a> {
+    head: &'a Head,
+    uuid: CollectionUuid,
+    keys: btree_set::IntoIter<DocumentKey>,
+}
+
+impl<'a> PickedRows<'a> {
+    /// Each document costs a request to the store, and may have 16 MiB.
+    const AT_ONCE: usize = 8;
+
+    pub fn new(head: &'a Head, uuid: CollectionUuid, keys: BTreeSet<DocumentKey>) -> Self {
+        let keys = keys.into_iter();
+        PickedRows { head, uuid, keys }
+    }
+}
+
+#[async_trait]
+impl Rows for PickedRows<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
+        let mut rows = Vec::new();
+        while rows.is_empty() && self.keys.len() > 0 {
+            let keys = Vec::from_iter(self.keys.by_ref().take(Self::AT_ONCE));
+            let reads = Vec::from_iter(keys.iter().map(|key| self.head.get(self.uuid, key)));
+            let documents = try_join_all(reads).await.map_err(source_error)?;
+
+            let found = keys.into_iter().zip(documents);
+            rows.extend(found.filter_map(|(key, doc)| Some(Row { key: key.0, doc: doc? })));
+        }
+        Ok(rows)
     }
 }
 

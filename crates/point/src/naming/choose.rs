@@ -410,6 +410,8 @@ fn kind_of(collection: &PointInTimeCollection) -> Option<Kind> {
         ("admin", "system.users") => Some(Kind::Users),
         ("admin", "system.roles") => Some(Kind::Roles),
         ("admin", "system.version") => Some(Kind::AuthSchema),
+        // A restore of accounts through a mongos cannot drop these.
+        ("admin", "tempusers" | "temproles") if collection.documents == 0 => None,
         ("config", name) => is_setting(name).then_some(Kind::Settings),
         // Old servers let users create a collection with such a name that is no time series.
         (_, name) if name.starts_with(BUCKETS) => Some(Kind::Collection),

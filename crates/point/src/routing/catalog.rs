@@ -305,6 +305,7 @@ fn join_parts<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Pa
         // Each shard may also hold documents that it does not own.
         is_estimate: parts.len() > 1 || local_collections().any(|collection| collection.is_estimate),
         is_partial: local_collections().any(|collection| collection.is_partial),
+        sharding: table.sharding.clone(),
     };
     Resolved {
         definition,
@@ -339,8 +340,8 @@ impl<D: ?Sized> Resolved<D> {
     /// How it was distributed, for a user who restores it outside its cluster.
     pub fn distribution(&self) -> Option<String> {
         let name = &self.definition.namespace;
-        Some(match self.table.as_ref().filter(|table| !table.is_unsplittable) {
-            Some(table) => format!("{name} was sharded by {}; the restore does not shard it", table.key),
+        Some(match &self.definition.sharding {
+            Some(sharding) => format!("{name} was sharded by {}", sharding.user_key(&self.definition)),
             None => format!("{name} was unsharded, on {}", self.parts.first()?.shard),
         })
     }

@@ -16,7 +16,7 @@ use headwater_protocol::admin::REPEATED_ID;
 
 use super::Table;
 use super::catalog::{Catalog, Part, Resolved};
-use super::owned::owned_rows;
+use super::owned::{owned_rows, without_orphans};
 use crate::census;
 use crate::naming::is_setting;
 use crate::skipping::Skipped;
@@ -173,6 +173,33 @@ impl Source for Merged {
             last: None,
             repeats_left_out: 0,
         }))
+    }
+
+    async fn sample<'a>(&'a self, uuid: CollectionUuid, stride: u64) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        let resolved = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
+        let mut samples = Vec::new();
+        for part in &resolved.parts {
+            let rows = part.data.sample(part.collection.uuid, stride).await?;
+            samples.push(without_orphans(rows, part, resolved.table.as_deref()));
+        }
+        Ok(Box::new(Samples(samples)))
+    }
+}
+
+/// The samples of the parts that have not ended.
+struct Samples<'a>(Vec<Box<dyn Rows + 'a>>);
+
+#[async_trait]
+impl Rows for Samples<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
+        while let Some(rows) = self.0.last_mut() {
+            let batch = rows.next_batch().await?;
+            if !batch.is_empty() {
+                return Ok(batch);
+            }
+            self.0.pop();
+        }
+        Ok(Vec::new())
     }
 }
 

@@ -104,7 +104,16 @@ pub(super) async fn owned_rows<'a>(
     after: Option<Bytes>,
 ) -> Result<Box<dyn Rows + 'a>, SourceError> {
     let rows = part.data.rows(part.collection.uuid, after).await?;
-    Ok(match table {
+    Ok(without_orphans(rows, part, table))
+}
+
+/// Those of some rows of a part that its shard owns.
+pub(super) fn without_orphans<'a>(
+    rows: Box<dyn Rows + 'a>,
+    part: &'a Part<dyn Source>,
+    table: Option<&'a Table>,
+) -> Box<dyn Rows + 'a> {
+    match table {
         Some(table) => Box::new(OwnedRows {
             rows,
             table,
@@ -112,7 +121,7 @@ pub(super) async fn owned_rows<'a>(
             orphans: 0,
         }),
         None => rows,
-    })
+    }
 }
 
 struct OwnedRows<'a> {

@@ -46,6 +46,50 @@ impl ShardKey {
         self.fields.iter().all(|field| field.path[0] == "_id")
     }
 
+    /// The key as `config.collections` has it.
+    pub fn pattern(&self) -> Document {
+        let order = |field: &Field| {
+            if field.hashed {
+                Bson::from("hashed")
+            } else {
+                Bson::from(1)
+            }
+        };
+        Document::from_iter(self.fields.iter().map(|field| (field.path.join("."), order(field))))
+    }
+
+    /// Whether its first field is hashed. A cluster then spreads a new collection by itself.
+    pub fn begins_with_hash(&self) -> bool {
+        self.fields.first().is_some_and(|field| field.hashed)
+    }
+
+    /// Whether an index with this key begins with the fields of the shard key.
+    pub fn is_prefix_of(&self, index_key: &Document) -> bool {
+        let prefix = index_key.iter().take(self.fields.len());
+        let prefix = Document::from_iter(prefix.map(|(name, order)| (name.clone(), order.clone())));
+        ShardKey::read(&prefix).as_ref() == Some(self)
+    }
+
+    /// The bound of a chunk that has one value in all fields, such as `MinKey`.
+    pub fn bound_of_all(&self, value: &Bson) -> Document {
+        Document::from_iter(self.fields.iter().map(|field| (field.path.join("."), value.clone())))
+    }
+
+    /// The lower bound of a chunk that begins with a document.
+    pub fn bound_at(&self, document: &[u8]) -> Result<Document, BsonError> {
+        let mut bound = Document::new();
+        for field in &self.fields {
+            let (kind, value) = value_at(document, &field.path)?;
+            let value = if field.hashed {
+                Bson::Int64(hash::of(kind, value)?)
+            } else {
+                definitions::value(Element { kind, name: b"", value })
+            };
+            bound.insert(field.path.join("."), value);
+        }
+        Ok(bound)
+    }
+
     /// The key of a document.
     pub fn of_document(&self, document: &[u8]) -> Result<Vec<u8>, BsonError> {
         let mut key = Vec::new();
@@ -80,22 +124,6 @@ impl ShardKey {
             push(&mut key, element.kind, element.value)?;
         }
         Ok(key)
-    }
-}
-
-impl std::fmt::Display for ShardKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let entry = |field: &Field| {
-            (
-                field.path.join("."),
-                if field.hashed {
-                    Bson::from("hashed")
-                } else {
-                    Bson::from(1)
-                },
-            )
-        };
-        self.fields.iter().map(entry).collect::<Document>().fmt(f)
     }
 }
 

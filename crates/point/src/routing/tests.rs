@@ -201,7 +201,7 @@ fn a_moved_collection_is_called_unsharded_although_it_has_a_chunk() {
     let described = |name| catalog.collections[&Namespace::new("d", name)].distribution().unwrap();
     assert_eq!(described("moved"), "d.moved was unsharded, on sh1");
     assert_eq!(described("plain"), "d.plain was unsharded, on sh0");
-    assert!(described("c").starts_with(r#"d.c was sharded by { "k": 1 };"#));
+    assert_eq!(described("c"), r#"d.c was sharded by { "k": 1 }"#);
 }
 
 #[test]

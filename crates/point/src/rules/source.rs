@@ -225,6 +225,25 @@ impl Source for Ruled {
             None => self.source.rows(uuid, after).await,
         }
     }
+
+    async fn sample<'a>(&'a self, uuid: CollectionUuid, stride: u64) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        if self.empties(uuid) {
+            return Ok(Box::new(NoRows));
+        }
+
+        let rows = self.source.sample(uuid, stride).await?;
+        let Some(run) = self.new_run(uuid) else {
+            return Ok(rows);
+        };
+        Ok(Box::new(RuledRows {
+            ruled: self,
+            uuid,
+            is_from_start: false,
+            rows,
+            kept_files: None,
+            run,
+        }))
+    }
 }
 
 struct NoRows;

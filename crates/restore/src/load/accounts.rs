@@ -167,11 +167,9 @@ impl Load<'_> {
         self.drop_temporary(commands).await
     }
 
-    /// Drops the temporary collection, also one that an earlier attempt left.
+    /// Removes the temporary accounts, also those that an earlier attempt left.
     async fn drop_temporary(&self, commands: &AccountCommands) -> Result<(), LoadError> {
-        self.target
-            .drop_collection(&Namespace::new(DATABASE, commands.temporary))
-            .await
+        self.drop_or_empty(&Namespace::new(DATABASE, commands.temporary)).await
     }
 }
 

@@ -19,6 +19,14 @@ pub(super) fn settings(provider: Option<Provider>) -> String {
     }
 }
 
+/// For the commands that shard a collection and move its chunks.
+pub(super) fn sharding(provider: Option<Provider>) -> String {
+    match provider {
+        Some(provider) => provider.grant("a role that may shard collections and move chunks"),
+        None => "grant the user the role clusterManager on admin".to_owned(),
+    }
+}
+
 /// For users and roles.
 pub(super) fn accounts(provider: Option<Provider>) -> String {
     match provider.map(Provider::name) {
@@ -69,12 +77,14 @@ pub(super) fn unauthorized(message: &str, has_login: bool, provider: Option<Prov
     } else if mentions(&["directShardOperations", "sharded cluster improperly"]) {
         match provider.map(Provider::name) {
             Some(name) => {
-                format!("{name} allows no writes to its shards: use --to-archive, and load that with mongorestore")
+                format!("{name} allows no writes to its shards: pass the address of the cluster to --to-uri")
             }
             None => "grant the user the role directShardOperations on admin".to_owned(),
         }
     } else if mentions(&["{ setDefaultRWConcern", "{ setClusterParameter", "{ setQuerySettings"]) {
         settings(provider)
+    } else if mentions(&["{ shardCollection", "{ moveRange"]) {
+        sharding(provider)
     } else if mentions(&["{ usersInfo", "{ rolesInfo", "{ _mergeAuthzCollections"]) {
         accounts(provider)
     } else if mentions(&[BUCKETS]) {

@@ -11,6 +11,7 @@ use headwater_point::timeseries;
 
 use super::data_collection::DataCollection;
 use super::features::Features;
+use super::sharding::ShardPlan;
 
 /// How an item is created.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,6 +31,8 @@ pub struct CreatePlan {
     pub bounds: Option<Document>,
     /// Whether the index that the server adds to a new series is dropped, because the series had another one or none.
     pub drops_automatic_index: bool,
+    /// How it is sharded before it gets documents, if the target is a mongos.
+    pub(super) sharding: Option<ShardPlan>,
     /// What the target gets in another form, for people.
     pub remarks: Vec<String>,
     /// What it cannot get, with the reason.
@@ -40,7 +43,20 @@ impl CreatePlan {
     /// Whether the server deletes documents by their age once the collection has its indexes and options.
     pub(super) fn can_expire(&self) -> bool {
         let expires = |index: &Document| index.contains_key("expireAfterSeconds");
-        self.expire.is_some() || self.indexes.iter().any(expires)
+        let mut of_key_index = self.last_changes().flat_map(|change| change.get_document("index"));
+        self.expire.is_some() || self.indexes.iter().any(expires) || of_key_index.any(expires)
+    }
+
+    /// The `collMod` commands that must wait until all documents are counted.
+    pub(super) fn last_changes(&self) -> impl Iterator<Item = &Document> {
+        let of_key_index = self.sharding.as_ref().and_then(|sharding| sharding.completion.as_ref());
+        self.bounds.iter().chain(&self.expire).chain(of_key_index)
+    }
+
+    /// How many indexes the load creates, with that of the shard key.
+    pub(super) fn secondary_indexes(&self) -> u64 {
+        let of_key = self.sharding.as_ref().and_then(|sharding| sharding.index.as_ref());
+        self.indexes.iter().chain(of_key).count() as u64
     }
 
     /// A plan that creates nothing, for a collection that every server has already.
@@ -53,6 +69,7 @@ impl CreatePlan {
             expire: None,
             bounds: None,
             drops_automatic_index: false,
+            sharding: None,
             remarks: Vec::new(),
             left_out: Vec::new(),
         }

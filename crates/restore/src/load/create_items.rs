@@ -12,6 +12,7 @@ use headwater_point::naming::{BUCKETS, Item, Kind};
 use mongodb::error::Error;
 
 use super::create::{self, CreatePlan, without_collation_version};
+use super::documents::first_write_error;
 use super::error_class::ErrorClass;
 use super::schedule::temporary_name;
 use super::target::{ExistingItem, code, error_code, majority};
@@ -56,6 +57,8 @@ impl Load<'_> {
             let command = doc! { "dropIndexes": &plan.name.coll, "index": "*", "writeConcern": majority() };
             self.target.run(&plan.name.db, &command).await?;
         }
+        self.shard(item, plan).await?;
+        self.place_chunks(item, plan).await?;
 
         let stage = Stage::Documents {
             after: None,
@@ -128,7 +131,7 @@ impl Load<'_> {
     /// Drops what has the name of `plan`, if that is allowed. In a first attempt `create` itself rejects a name that is taken. A
     /// `create` with a UUID would instead rename the other collection, so the name is checked here.
     pub(super) async fn drop_existing(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
-        if self.settings.drop {
+        if self.settings.drop && self.survey.can_drop(&plan.name) {
             // This process may have been paused while another one took over the restore and finished it. Check ownership before
             // dropping anything.
             self.progress.confirm_ownership().await?;
@@ -186,7 +189,7 @@ impl Load<'_> {
     /// Drops what has a name, and the buckets that the item would have under it.
     pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadError> {
         if self.prepare_drop(name).await? {
-            self.target.drop_collection(name).await?;
+            self.drop_or_empty(name).await?;
         }
         if *name == item.to {
             self.outcomes.record_absence(name);
@@ -197,6 +200,20 @@ impl Load<'_> {
             self.target.drop_collection(&item.data_of(name)).await?;
         }
         Ok(())
+    }
+
+    /// Drops a collection. In `admin`, a mongos can only empty it, and a `create` with the same options then succeeds too.
+    pub(super) async fn drop_or_empty(&self, name: &Namespace) -> Result<(), LoadError> {
+        if self.survey.can_drop(name) {
+            return self.target.drop_collection(name).await;
+        }
+
+        let all = doc! { "delete": &name.coll, "deletes": [{ "q": {}, "limit": 0 }], "writeConcern": majority() };
+        let reply = self.target.run(&name.db, &all).await?;
+        match first_write_error(&reply) {
+            Some(detail) => Err(LoadError::of_content(format!("delete in {name}"), detail)),
+            None => Ok(()),
+        }
     }
 
     /// Makes it safe to drop `name`. A user's view on the buckets of a series is not listed by the server, and older

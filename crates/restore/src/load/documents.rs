@@ -153,7 +153,7 @@ impl Load<'_> {
         let batches_at_once = if data.is_capped() {
             1
         } else {
-            self.settings.writers.max(1)
+            self.survey.writers(self.settings)
         };
 
         // After a failure no new batch is sent, but those in progress are awaited: an abandoned write could arrive in the middle

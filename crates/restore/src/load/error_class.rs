@@ -101,6 +101,10 @@ fn class_of_code(number: i32) -> Option<ErrorClass> {
         6 | 7 | 50 | 64 | 89 | 91 | 134 | 189 | 262 | 9001 | 10107 | 11600 | 11602 | 13435 | 13436 => {
             ErrorClass::Unavailable
         }
+        // A mongos has lost a shard, or has found no primary there.
+        83 | 133 | 202 | 384 => ErrorClass::Unavailable,
+        // A migration or another operation holds the collection, or has changed its routing.
+        46 | 82 | 117 | 150 | 249 => ErrorClass::Conflict,
         // `TemporarilyUnavailable`, and the admission control of 8.0 and later.
         365 | 402 | 433 | 462 | 473 | 485 => ErrorClass::Overloaded,
         112 => ErrorClass::Conflict,

@@ -89,6 +89,12 @@ impl Features {
         (self.program, self.patch) >= ((6, 0), 16)
     }
 
+    /// Whether `shardCollection` indexes the key of a series by the fields of its buckets. From 6.3 on, it creates an index that a
+    /// user could create too.
+    pub(super) fn indexes_bucket_keys_directly(self) -> bool {
+        self.compatibility < (6, 3)
+    }
+
     /// Whether a time series is a single collection under the name that its user gave it. Before 9.0, that name is a
     /// view on the collection `system.buckets.NAME`.
     pub fn stores_series_under_own_name(self) -> bool {

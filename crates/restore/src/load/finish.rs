@@ -48,9 +48,14 @@ impl Load<'_> {
         .await
     }
 
-    async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: Vec<Document>) -> Result<(), LoadError> {
+    pub(super) async fn create_indexes(
+        &self,
+        to: &Namespace,
+        coll: &str,
+        indexes: Vec<Document>,
+    ) -> Result<(), LoadError> {
         let mut command = doc! { "createIndexes": coll, "indexes": indexes, "writeConcern": majority() };
-        if self.survey.about.in_a_set {
+        if self.survey.about.in_a_set || self.survey.about.sharded {
             // The default waits for every voting member with data, so one that is down would block the build.
             command.insert("commitQuorum", "majority");
         }
@@ -72,7 +77,7 @@ impl Load<'_> {
 
     /// Sets the bounds and the expiry of a collection, which must not apply while documents are written.
     pub(super) async fn apply_limits(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
-        for command in plan.bounds.iter().chain(&plan.expire) {
+        for command in plan.last_changes() {
             let names = command.keys().skip(1).cloned().collect::<Vec<_>>().join(", ");
             let mut command = command.clone();
             command.insert("writeConcern", majority());
@@ -126,7 +131,10 @@ impl Load<'_> {
         }
 
         let is_given_by_server = |index: &Document| {
-            index.contains_key("clustered") || index.get_str("name").is_ok_and(|name| name == "_id_")
+            let is_for_shard_key = plan.sharding.as_ref().is_some_and(|sharding| sharding.has_added(index));
+            is_for_shard_key
+                || index.contains_key("clustered")
+                || index.get_str("name").is_ok_and(|name| name == "_id_")
         };
         for index in found.iter().filter(|index| !is_given_by_server(index)) {
             self.progress.add_warning(format!(

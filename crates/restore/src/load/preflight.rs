@@ -26,6 +26,8 @@ pub struct Preflight {
     pub left_out: Vec<String>,
     /// The search indexes of the backup, and those that the target keeps.
     pub search_indexes: Vec<SearchIndex>,
+    /// Whether it is a mongos, which gets the shard keys.
+    pub is_mongos: bool,
 }
 
 /// Checks the target as a load would. `Err` says why a load would fail.
@@ -57,6 +59,7 @@ pub async fn predict_errors(
         remarks: [schedule.warnings, search_remarks].concat(),
         unchecked: Vec::from_iter(endangered.doubt()),
         search_indexes,
+        is_mongos: survey.about.sharded,
         ..Preflight::default()
     };
     prediction.remarks.extend(

@@ -10,6 +10,7 @@ use headwater_point::source::{Source, SourceError, rows_by_name};
 use super::create::number;
 use super::features::{Features, Release, release};
 use super::rights::Rights;
+use super::sharding::TargetCluster;
 use super::target::TargetInfo;
 use super::{Cursor, LoadError, Settings, Target};
 use crate::load::error::list_some;
@@ -24,9 +25,16 @@ pub(super) struct Survey {
     /// dropped with the collection that is replaced.
     pub stale_state: BTreeSet<Namespace>,
     pub rights: Rights,
-    /// The free space of its disk; `None` if it does not tell.
+    /// The free space of its disk; `None` if it does not tell, or has a disk for each shard.
     pub free_bytes: Option<u64>,
+    /// The cluster behind it, if it is a mongos.
+    pub cluster: Option<TargetCluster>,
 }
+
+/// The most insert commands at once, since each holds several copies of its batch.
+const WRITERS_MAX: usize = 16;
+/// The first release whose clusters have `moveRange`, and shard a collection in any database.
+const MONGOS_SINCE: Release = (6, 0);
 
 /// The databases that get collections or views.
 pub(super) fn databases(chosen: &Chosen) -> BTreeSet<&str> {
@@ -65,13 +73,21 @@ impl Survey {
         let status = target
             .ask("admin", &doc! { "connectionStatus": 1, "showPrivileges": true })
             .await?;
+        let mut cluster = None;
+        let mut free = None;
+        if about.sharded {
+            cluster = Some(TargetCluster::of(target).await?);
+        } else {
+            free = free_bytes(target, databases.first().copied()).await?;
+        }
         let survey = Survey {
             features: Features::of(&about),
             about,
             stale_state: stale_state(chosen, &names),
             names,
             rights: status.as_ref().map(Rights::of).unwrap_or_default(),
-            free_bytes: free_bytes(target, databases.first().copied()).await?,
+            free_bytes: free,
+            cluster,
         };
 
         if settings.drop
@@ -84,6 +100,12 @@ impl Survey {
         // A name in the cursor was claimed by an earlier attempt of this load.
         let mut names = survey.taken(chosen);
         names.retain(|name| cursor.stage(name).is_none());
+        if let Some(name) = names.iter().find(|name| !survey.can_drop(name)) {
+            return Err(target.unfit(format!(
+                "it has {name}, and a mongos replaces nothing in admin; leave that out with --ns-exclude, or restore it \
+                 under another name"
+            )));
+        }
         if names.is_empty() || settings.drop {
             Ok(survey)
         } else {
@@ -111,6 +133,26 @@ impl Survey {
                 item.from.as_users_see()
             ))
         })
+    }
+
+    /// How many insert commands run at once.
+    pub fn writers(&self, settings: &Settings) -> usize {
+        let shards = self.cluster.as_ref().map_or(1, |cluster| cluster.shards.len().max(1));
+        (settings.writers * shards)
+            .min(WRITERS_MAX)
+            .max(settings.writers.max(1))
+    }
+
+    /// Whether a collection with this name can be dropped and renamed. A mongos does neither in `admin`.
+    pub fn can_drop(&self, name: &Namespace) -> bool {
+        self.cluster.is_none() || name.db != "admin"
+    }
+
+    /// Whether the target has zones for an item under this name.
+    pub fn has_zones(&self, item: &Item, name: &Namespace) -> bool {
+        let is_zoned =
+            |cluster: &TargetCluster| cluster.zoned.contains(name) || cluster.zoned.contains(&item.data_of(name));
+        self.cluster.as_ref().is_some_and(is_zoned)
     }
 
     /// Whether something has the name of an item, or that of its buckets.
@@ -177,8 +219,17 @@ pub(super) fn needs_a_name(item: &Item) -> bool {
 
 /// Why a target cannot take a backup whose source had the feature compatibility version `needed`.
 fn check_target(about: &TargetInfo, needed: &str, chosen: &Chosen, settings: &Settings) -> Option<String> {
-    if about.sharded {
-        return Some(format!("it is a mongos; {THROUGH_A_MONGOS}"));
+    if about.sharded && !settings.takes_mongos {
+        return Some(
+            "it is a mongos, which older daemons cannot restore to; finish the upgrade of the daemons".to_owned(),
+        );
+    }
+    if about.sharded && release(&about.version).is_some_and(|version| version < MONGOS_SINCE) {
+        return Some(format!(
+            "it is a mongos of MongoDB {}, and a restore needs one of 6.0 or newer; upgrade it, or load a dump: headwater \
+             restore … --to-archive - | mongorestore --archive --uri MONGOS",
+            about.version
+        ));
     }
 
     // With `keep_uuids` the target will become a member of a new cluster, and after an interruption it may be one already.
@@ -254,8 +305,7 @@ pub(crate) fn too_old(version: &str, needed: Release) -> Option<String> {
 }
 
 /// How to restore into an existing cluster.
-pub(crate) const THROUGH_A_MONGOS: &str =
-    "restore through a mongos: headwater restore … --to-archive - | mongorestore --archive --uri MONGOS";
+pub(crate) const THROUGH_A_MONGOS: &str = "pass the address of a mongos to --to-uri";
 
 fn describe_cluster_role(about: &TargetInfo) -> Option<String> {
     match &about.shard {
@@ -327,10 +377,7 @@ mod tests {
         ] {
             settings.keep_uuids = false;
             let why = check_target(&about, "6.0", &Chosen::default(), &settings).unwrap();
-            assert!(
-                why.contains(expected) && why.contains("--to-archive - | mongorestore"),
-                "{why}"
-            );
+            assert!(why.contains(expected) && why.contains("a mongos to --to-uri"), "{why}");
             settings.keep_uuids = true;
             assert_eq!(check_target(&about, "6.0", &Chosen::default(), &settings), None);
         }
@@ -370,7 +417,17 @@ mod tests {
                 },
                 "6.0",
                 &[],
-                Some("it is a mongos; restore through a mongos: headwater restore … --to-archive - | mongorestore"),
+                None,
+            ),
+            (
+                TargetInfo {
+                    sharded: true,
+                    version: "5.0.3".into(),
+                    ..about()
+                },
+                "5.0",
+                &[],
+                Some("needs one of 6.0 or newer"),
             ),
             (about(), "6.0", &["a:1".to_owned()][..], Some("belongs to the source")),
         ] {

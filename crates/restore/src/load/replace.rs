@@ -1,7 +1,8 @@
 //! Puts complete collections and views in the place of those that the target has.
 //!
 //! A rename replaces a collection at once, and `collMod` a view. Only if the kind of the object changes, or the fields or the
-//! granularity of a time series, the old one is dropped a moment before its replacement gets the name.
+//! granularity of a time series, or if the name has zones, the old one is dropped a moment before its replacement gets the
+//! name.
 //!
 //! Where the old object must be dropped before the new one can be written, a *rehearsal* first checks that the new one will
 //! succeed.
@@ -14,7 +15,7 @@ use super::create::{self, CreatePlan};
 use super::create_items::{NO_COLLECTION, already_exists};
 use super::schedule::temporary_name;
 use super::target::{ExistingItem, majority};
-use super::{Load, LoadError, Stage, Step, rights};
+use super::{Load, LoadError, Stage, Step, rights, sharding};
 
 impl Load<'_> {
     /// Gives a complete collection its own name, if it has a temporary one.
@@ -79,13 +80,14 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// Drops what a rename cannot replace: anything but a collection, and a time series whose view does not fit the new buckets.
+    /// Drops what a rename cannot replace: anything but a collection, a time series whose view does not fit the new buckets, and
+    /// a collection with zones.
     async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadError> {
         let fits = match item.kind {
             Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
             _ => old.iter().all(|existing| existing.kind == "collection"),
         };
-        if fits {
+        if fits && !self.survey.has_zones(item, &item.to) {
             return Ok(());
         }
 
@@ -153,7 +155,7 @@ impl Load<'_> {
     }
 
     /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
-    /// documents, and the target takes its definition.
+    /// documents, and the target takes its definition and its shard key.
     async fn rehearse(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         self.survey
             .rights
@@ -165,6 +167,7 @@ impl Load<'_> {
         }
 
         let mut trial = create::plan_creation(item, &temporary_name(&item.to), self.features);
+        sharding::add_to(&mut trial, item, self.survey);
         if item.is_view_on_buckets()
             && let Some(create) = &mut trial.create
         {
@@ -175,7 +178,15 @@ impl Load<'_> {
             Err(LoadError::Definition { detail, .. }) => self.leave_out(item, detail).await,
             // The user may have rights on the item's own name only.
             Err(LoadError::Unauthorized { .. }) => Ok(()),
-            Ok(()) | Err(LoadError::Taken { .. }) => self.drop(item, &trial.name).await,
+            Err(LoadError::Taken { .. }) => self.drop(item, &trial.name).await,
+            Ok(()) => {
+                let sharded = self.shard(item, &trial).await;
+                self.drop(item, &trial.name).await?;
+                match sharded {
+                    Err(LoadError::Unauthorized { .. }) => Ok(()),
+                    other => other,
+                }
+            }
             Err(other) => Err(other),
         }
     }

@@ -19,6 +19,8 @@ const TO_RENAME: [&str; 4] = ["find", "insert", "createIndex", "dropCollection"]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
     Collection(Namespace),
+    /// A collection, for the actions that shard it.
+    Sharding(Namespace),
     /// The users and roles of a database.
     Accounts(String),
     Server,
@@ -78,6 +80,11 @@ impl Rights {
         self.allows("setUserWriteBlockMode", &Resource::Server)
     }
 
+    /// Whether the user may move the chunks of a collection.
+    pub fn may_move_chunks(&self, name: &Namespace) -> bool {
+        self.allows("moveChunk", &Resource::Sharding(name.clone()))
+    }
+
     /// Fails unless the user has all these rights.
     pub fn require(
         &self,
@@ -94,6 +101,7 @@ impl Rights {
                     (format!("the time series of {db}"), advice::buckets(&db, provider))
                 }
                 Resource::Collection(Namespace { db, .. }) => (db.clone(), advice::database(&db, provider)),
+                Resource::Sharding(Namespace { db, .. }) => (db, advice::sharding(provider)),
                 Resource::Accounts(db) => (format!("the accounts of {db}"), advice::accounts(provider)),
                 Resource::Server => ("the server".to_owned(), advice::settings(provider)),
             };
@@ -130,14 +138,19 @@ pub(super) fn needed(item: &Item, plan: &CreatePlan, drops: bool) -> Vec<(&'stat
             data,
             has_documents && plan.data.bypasses_validation,
         ),
-        ("createIndex", name, !plan.indexes.is_empty()),
+        ("createIndex", name, plan.secondary_indexes() > 0),
         ("dropIndex", name, plan.drops_automatic_index),
-        ("collMod", name, plan.expire.is_some() || plan.bounds.is_some()),
+        ("collMod", name, plan.last_changes().next().is_some()),
     ];
 
     let needed = all.into_iter().filter(|(.., is_needed)| *is_needed);
+    let to_shard = plan
+        .sharding
+        .iter()
+        .map(|_| ("enableSharding", Resource::Sharding(name.clone())));
     needed
         .map(|(action, resource, _)| (action, Resource::Collection(resource.clone())))
+        .chain(to_shard)
         .collect()
 }
 
@@ -164,7 +177,7 @@ fn covers(given: &Document, resource: &Resource) -> bool {
     match resource {
         Resource::Server => has_flag("cluster"),
         Resource::Accounts(db) => in_db(db) && matches("collection", ""),
-        Resource::Collection(Namespace { db, coll }) => {
+        Resource::Collection(Namespace { db, coll }) | Resource::Sharding(Namespace { db, coll }) => {
             let is_named = given.get_str("collection").is_ok_and(|given| given == coll);
             let matches_pattern = match coll.strip_prefix(BUCKETS) {
                 Some(series) => matches("system_buckets", series),

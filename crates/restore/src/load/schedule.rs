@@ -13,7 +13,7 @@ use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 use super::create::{CreatePlan, plan_creation};
 use super::prepare::Survey;
-use super::{Cursor, Settings, Stage, advice, is_user_collection};
+use super::{Cursor, Settings, Stage, advice, is_user_collection, sharding};
 use crate::load::error::list_some;
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
@@ -87,7 +87,9 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         } else {
             item.to.clone()
         };
-        items.push((item, plan_creation(item, &name, survey.features)));
+        let mut plan = plan_creation(item, &name, survey.features);
+        sharding::add_to(&mut plan, item, survey);
+        items.push((item, plan));
 
         let is_untouched = cursor.stage(&item.to).is_none_or(|stage| *stage == Stage::Claimed);
         if is_replacement && !is_aside && is_untouched && survey.has(item) {
@@ -135,6 +137,7 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
             list_some(names)
         )
     }));
+    warnings.extend(sharding::warnings(&items, survey, replaces));
 
     // The collections that replace nothing keep their space, so only the rest can hold others twice.
     let new = chosen
@@ -172,7 +175,7 @@ fn rename_obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<
 
     let fix = if !settings.sets_aside {
         "finish the upgrade of the daemons".to_owned()
-    } else if cannot_rename || to.coll.starts_with("system.") {
+    } else if cannot_rename || to.coll.starts_with("system.") || !survey.can_drop(to) {
         return Some("the target cannot rename such a collection".to_owned());
     } else if is_guarded && !survey.rights.may_rename_guarded() {
         return Some(advice::guarded_rename(survey.about.provider));
@@ -265,6 +268,7 @@ mod tests {
             rights: Default::default(),
             free_bytes: Some(free_bytes),
             about: Default::default(),
+            cluster: None,
         };
         let settings = Settings {
             drop: true,

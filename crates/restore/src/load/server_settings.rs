@@ -17,6 +17,8 @@ use super::{Load, LoadError, Stage, Target};
 pub(crate) const PARAMETERS: &str = "clusterParameters";
 /// The name of the setting `ReadWriteConcernDefaults`, for people.
 pub(crate) const DEFAULT_CONCERN: &str = "default read and write concern";
+/// The name of the balancer's setting, for people.
+const BALANCER: &str = "setting balancer";
 /// Cluster parameters that record the state of a sharded cluster, and that no user sets.
 pub(crate) const INTERNAL: [&str; 2] = ["shardedClusterCardinalityForDirectConns", "addOrRemoveShardInProgress"];
 
@@ -188,14 +190,22 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
 impl Load<'_> {
     /// Applies the chosen settings, without those that the target rejects.
     pub(super) async fn restore_settings(&self) -> Result<(), LoadError> {
+        let cluster = self.survey.cluster.as_ref();
         let set = Acknowledgers {
-            members: self.survey.about.hosts.len(),
+            members: cluster.map_or(self.survey.about.hosts.len(), |cluster| cluster.fewest_members),
             modes: None,
         };
 
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::Settings) {
             let mut documents = 0;
             for Setting { what, command, action } in read_settings(self.source, item).await? {
+                // A checkpoint may have paused the source's balancer just then.
+                if cluster.is_some() && what == BALANCER {
+                    let remark = "the target's balancer keeps its own mode and window";
+                    self.progress.add_warning(remark.to_owned());
+                    continue;
+                }
+
                 let db = if action.is_some() { "admin" } else { "config" };
                 let reason = match set.unsatisfiable(&command) {
                     None => try_setting(self.target, db, &command).await?,

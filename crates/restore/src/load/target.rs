@@ -17,8 +17,8 @@ use std::time::Duration;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use headwater_host::TargetTransport;
 use headwater_model::{DeploymentName, Namespace};
+use headwater_mongo::message;
 use headwater_mongo::provider::Provider;
-use headwater_mongo::{message, shard_identity};
 use headwater_point::definitions;
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
@@ -30,6 +30,8 @@ use super::documents::number;
 use super::error_class::ErrorClass;
 use super::{Guard, address, advice, withheld};
 use crate::load::error::LoadError;
+
+pub use super::about::TargetInfo;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
 /// A list and not a `Backoff` of `host/`, because that one never ends.
@@ -99,7 +101,7 @@ pub struct Target {
     is_retried: bool,
     has_login: bool,
     /// Set once its hosts or its answers have shown a provider.
-    provider: Arc<OnceLock<Provider>>,
+    pub(super) provider: Arc<OnceLock<Provider>>,
     /// See [`Target::withholding_messages`].
     pub(crate) withholds_messages: bool,
 }
@@ -122,29 +124,6 @@ impl Listener {
             on_blocked(reason);
         }
     }
-}
-
-/// What a target reports about itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TargetInfo {
-    /// Its version.
-    pub version: String,
-    /// Empty if the user may not read it.
-    pub fcv: String,
-    /// The members with data that are not hidden.
-    pub hosts: BTreeSet<String>,
-    /// Whether it takes writes.
-    pub writable: bool,
-    /// Whether it is a mongos.
-    pub sharded: bool,
-    /// Whether it is a member of a replica set.
-    pub in_a_set: bool,
-    /// Whether it is a config server.
-    pub config_server: bool,
-    /// The name of the shard that it is; empty if the user may not read the name.
-    pub shard: Option<String>,
-    /// The service that hosts it.
-    pub provider: Option<Provider>,
 }
 
 /// A collection or view that exists at a target.
@@ -256,49 +235,6 @@ impl Target {
         &self.shown
     }
 
-    /// Asks the target about itself.
-    pub async fn about(&self) -> Result<TargetInfo, LoadError> {
-        let hello = self.run("admin", &doc! { "hello": 1 }).await?;
-        if let Some(provider) = Provider::of_hello(&hello) {
-            self.provider.get_or_init(|| provider);
-        }
-
-        let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
-        let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
-        let writable = hello.get_bool("isWritablePrimary").unwrap_or(false);
-
-        let fcv = self
-            .ask("admin", &doc! { "getParameter": 1, "featureCompatibilityVersion": 1 })
-            .await?;
-        let fcv = fcv
-            .as_ref()
-            .and_then(|reply| reply.get_document("featureCompatibilityVersion").ok());
-        let fcv = fcv
-            .and_then(|fcv| fcv.get_str("version").ok())
-            .unwrap_or_default()
-            .to_owned();
-        let hosts = ["hosts", "passives"]
-            .into_iter()
-            .flat_map(|list| hello.get_array(list))
-            .flatten();
-
-        Ok(TargetInfo {
-            version: build.get_str("version").unwrap_or_default().to_owned(),
-            fcv,
-            hosts: hosts.filter_map(Bson::as_str).map(str::to_owned).collect(),
-            writable,
-            provider: self.provider.get().copied(),
-            sharded,
-            in_a_set: hello.contains_key("setName"),
-            config_server: hello.contains_key("configsvr"),
-            shard: if sharded || !writable {
-                None
-            } else {
-                self.shard_name(&hello).await?
-            },
-        })
-    }
-
     /// Runs a command that is only a precaution; `None` if the server rejects it.
     pub async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
         match self.try_run(db, command).await {
@@ -306,14 +242,6 @@ impl Target {
             Err(error) if error_code(&error).is_some() && !ErrorClass::of(&error).is_transient() => Ok(None),
             Err(error) => Err(self.error(command.keys().next().map_or("", String::as_str), &error)),
         }
-    }
-
-    async fn shard_name(&self, hello: &Document) -> Result<Option<String>, LoadError> {
-        Ok(match self.ask("admin", &shard_identity::command()).await? {
-            Some(reply) => shard_identity::name(&reply),
-            // Members of clusters have this field in every answer before 7.0.
-            None => hello.contains_key("lastCommittedOpTime").then(String::new),
-        })
     }
 
     /// The error for a server that cannot be the target of this restore.
@@ -569,6 +497,7 @@ impl Retries<'_> {
         let target = self.target;
         let state = match ErrorClass::of(&failure) {
             ErrorClass::Overloaded => "is overloaded",
+            ErrorClass::Conflict => "is busy",
             _ => "does not answer",
         };
         let failure = target.message(&failure);

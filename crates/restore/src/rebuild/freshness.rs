@@ -44,7 +44,7 @@ pub fn unsupported(compatibility: &str) -> Option<String> {
     }
     Some(format!(
         "the shards of MongoDB {compatibility} store routing metadata themselves, which a restore cannot write; create \
-             the cluster, shard its collections, and {THROUGH_A_MONGOS}"
+             the cluster, and {THROUGH_A_MONGOS}"
     ))
 }
 
@@ -134,7 +134,10 @@ impl Member {
 
 fn check_target_member(member: &Member, role: &str, option: &str) -> Option<String> {
     if member.mongos {
-        return Some("it is a mongos; specify the replica sets that will become the cluster's members".to_owned());
+        return Some(
+            "it is a mongos; pass it to --to-uri, or specify the replica sets that will become the cluster's members"
+                .to_owned(),
+        );
     }
     if member.set.is_empty() {
         return Some("it is not a replica set: start it with --replSet and run rs.initiate()".to_owned());

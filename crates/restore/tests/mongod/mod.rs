@@ -111,6 +111,7 @@ impl Mongod {
                 is_estimate: false,
                 namespace,
                 is_partial: false,
+                sharding: None,
             };
             database.push((collection, documents));
         }

@@ -56,7 +56,7 @@ async fn fill(client: &Client, primary: &str) -> Result<()> {
 }
 
 /// Takes a snapshot of the cluster, as soon as every member is complete and no scheduled one is in progress.
-async fn snapshot(headwater: &Headwater) -> Result<String> {
+pub async fn snapshot(headwater: &Headwater) -> Result<String> {
     let taken = until("a snapshot of the cluster", || async {
         let taken = headwater
             .run(["snapshot", "take", "default", "--wait", "--output", "json"])
@@ -69,9 +69,9 @@ async fn snapshot(headwater: &Headwater) -> Result<String> {
 }
 
 /// Gives every member access control and a user with these roles. Returns the flags that name the members as targets.
-async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&str]) -> Result<Vec<String>> {
+pub async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&str]) -> Result<Vec<String>> {
     let mut roles = roles.to_vec();
-    if !cluster.config().release().starts_with("7.") {
+    if cluster.config().release() >= "8.0" {
         roles.push("directShardOperations");
     }
     let uri = require_login(env, cluster.config_mut(), &roles).await?;
@@ -84,7 +84,7 @@ async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&
 }
 
 /// Starts a mongos, adds the shards and stops the balancer.
-async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Client)> {
+pub async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Client)> {
     let mongos = Mongos::start(cluster.config(), &env.new_folder("mongos")?).await?;
     let client = Client::with_uri_str(as_user(&mongos.uri(), "root")).await?;
     for shard in cluster.shards() {
