@@ -361,7 +361,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 30] = [
+const BENCH_PARTS: [&str; 31] = [
     "sync",
     "limited",
     "large",
@@ -379,6 +379,7 @@ const BENCH_PARTS: [&str; 30] = [
     "first-load",
     "promotion",
     "capped",
+    "mongos",
     "own",
     "own-dbpath",
     "scattered",

@@ -13,6 +13,7 @@ mod growth;
 mod initial_sync;
 mod long_oplog;
 mod many_sources;
+mod mongos;
 mod own;
 mod read_back;
 mod replay;
@@ -91,6 +92,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "first-load" => writers::first_load(scale).await?,
             "promotion" => writers::promotion(scale).await?,
             "capped" => writers::capped(scale).await?,
+            "mongos" => mongos::measure(scale).await?,
             "requests" => requests::measure(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,
             "size" => growth::of_source(Shape::Company, scale).await?,
