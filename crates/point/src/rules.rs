@@ -1,16 +1,19 @@
 //! Restores some documents and fields, and masks values, before a byte leaves the process that reads the store.
 //!
-//! A *doubt* is a sign that a rule does not do what its author meant. It is an error in version 2, and otherwise a warning. Neither
-//! has a value of a document.
+//! A *doubt* is a sign that a rule does not do what its author meant. It is an error in version 2, and otherwise a warning. One
+//! that a right file can raise too is only *advisory*, and always a warning. None has a value of a document.
 //!
-//! - `set` gives each collection its rule, by `precedence` and `gridfs`. `unique` and `validator` find what a rule would break.
+//! - `set` gives each collection its rule, by `precedence` and `gridfs`. `unique`, `indexes` and `validator` find what a rule would break.
 //! - `rewrite` is a compiled rule, with its `filter`, its `mask` and the values of `pseudonym`. `path` compares paths.
 //! - `source` applies the rules to a [`crate::source::Source`], and notes what the documents have at the `named` paths.
+//! - `excluded` looks for the ids of excluding lists in the documents that are kept.
 //! - `trial` reads for a plan or a result, and `doubts` judges what it has found.
 
 mod doubts;
+mod excluded;
 mod filter;
 mod gridfs;
+mod indexes;
 mod mask;
 mod named;
 mod path;

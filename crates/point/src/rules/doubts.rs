@@ -94,6 +94,8 @@ pub(super) struct Doubts {
     pub settled: Vec<String>,
     /// Those that a document which was not read yet can remove.
     pub open: Vec<String>,
+    /// Those that a right file can raise too, and that are never an error.
+    pub advisory: Vec<String>,
 }
 
 impl Doubts {

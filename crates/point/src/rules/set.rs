@@ -16,13 +16,14 @@ use headwater_model::{CollectionUuid, Namespace, readable};
 use headwater_protocol::admin::{MaskKind, OtherCollections, PlannedRule, RestoreRule, RestoreRules, RulesView};
 use headwater_query::parse_document_with;
 
+use super::excluded::{Excluded, Watch};
 use super::filter::{Compiler, Origin};
 use super::gridfs::{FILES_ID, Following, files_of};
 use super::path::{covers, overlap};
 use super::precedence::{keeps_all, lost_filter, lost_masks, require_matches, rule_of};
 use super::rewrite::Rewrite;
-use super::unique;
 use super::validator::Validator;
+use super::{indexes, unique};
 use crate::definitions;
 use crate::naming::{Chosen, Item, Kind, Pattern};
 use crate::source::PointInTimeCollection;
@@ -95,6 +96,12 @@ pub struct RuleSet {
     pub(super) doubts: BTreeSet<String>,
     /// For each collection, the numbers of masks, each with a doubt that holds only if that mask meets an integer.
     pub(super) doubts_of_integers: BTreeMap<Namespace, Vec<(usize, String)>>,
+    /// The doubts that need no document, and are never an error.
+    pub(super) advisory_doubts: BTreeSet<String>,
+    /// The ids that filters exclude.
+    pub(super) excluded: Excluded,
+    /// The collections in which those are looked for.
+    pub(super) watches: BTreeMap<CollectionUuid, Watch>,
     /// Whether a doubt is an error.
     pub is_strict: bool,
     /// The validators that documents may fail after their rule.
@@ -130,6 +137,7 @@ impl RuleSet {
             shared: BTreeMap::new(),
             set: RuleSet {
                 is_strict: rules.is_version_2(),
+                excluded: Excluded::of(rules),
                 version_warning: has_filter
                     .then(|| headwater_query::unknown_rules_warning(origin.version))
                     .flatten(),
@@ -205,7 +213,10 @@ impl RuleSet {
 
     /// The collections whose documents a plan reads.
     pub fn tried(&self) -> BTreeSet<CollectionUuid> {
-        &self.rewritten() | &self.followed()
+        let bound = self.watches.iter().filter(|(_, watch)| watch.is_bound());
+        let mut tried = &self.rewritten() | &self.followed();
+        tried.extend(bound.map(|(uuid, _)| *uuid));
+        tried
     }
 
     /// The rules for a plan, before they are tried.
@@ -254,6 +265,20 @@ impl Builder<'_> {
             (None, OtherCollections::Keep) => Action::Keep,
             (None, OtherCollections::Empty | OtherCollections::Reject) => Action::Empty,
         };
+
+        if !self.set.excluded.is_empty() && !matches!(action, Action::Empty) {
+            let series = data.options.get_document("timeseries").ok();
+            let meta_field = series.map(|series| series.get_str("metaField").unwrap_or("meta"));
+            // With `filter: '{}'`, its author has said that this collection keeps everybody.
+            let own_filter = rule.and_then(|number| self.rules.rules[number].filter.as_deref());
+            let binding = if own_filter.is_some_and(keeps_all) {
+                &[]
+            } else {
+                &self.patterns[..]
+            };
+            let watch = self.set.excluded.watch(&item.from, meta_field, binding);
+            self.set.watches.insert(data.uuid, watch);
+        }
 
         let applied = CollectionRule {
             name: item.from.clone(),
@@ -314,6 +339,9 @@ impl Builder<'_> {
 
         for doubt in unique::check(rule, data, rules.is_version_2())? {
             self.set.doubts.insert(format!("{}: {doubt}", item.from));
+        }
+        for doubt in indexes::doubts(rule, data) {
+            self.set.advisory_doubts.insert(format!("{}: {doubt}", item.from));
         }
         let of_integers = unique::collisions_with_spared(rule, data);
         self.set.doubts_of_integers.insert(item.from.clone(), of_integers);

@@ -15,6 +15,7 @@ use headwater_query::QueryError;
 use parking_lot::Mutex;
 
 use super::doubts::{RuleRun, Tally};
+use super::excluded::{Paths, Watch};
 use super::gridfs::{FILES_ID, FileId};
 use super::set::{Action, RuleSet};
 use crate::census;
@@ -30,6 +31,8 @@ pub struct Ruled {
     pub rules: RuleSet,
     /// The counts of the collections that were read from their first document to their last.
     tallies: Mutex<BTreeMap<CollectionUuid, Tally>>,
+    /// Where the kept documents so far have excluded ids.
+    pub(super) watches: Mutex<BTreeMap<CollectionUuid, Watch>>,
 }
 
 impl Ruled {
@@ -50,6 +53,7 @@ impl Ruled {
     pub fn unmeasured(source: Arc<dyn Source>, rules: RuleSet) -> Ruled {
         Ruled {
             source,
+            watches: Mutex::new(rules.watches.clone()),
             rules,
             tallies: Mutex::default(),
         }
@@ -92,6 +96,21 @@ impl Ruled {
             .project_and_mask(&mut kept)
             .map_err(|reason| rule_error(&applied.name, &reason))?;
         Ok(kept.pop().map(|row| row.doc))
+    }
+
+    /// Looks for excluded ids in documents that are kept.
+    fn look_at(&self, uuid: CollectionUuid, kept: &[Row], paths: Paths) {
+        if let Some(watch) = self.watches.lock().get_mut(&uuid) {
+            for row in kept {
+                self.rules.excluded.look_at(&row.doc, paths, watch);
+            }
+        }
+    }
+
+    fn note_end(&self, uuid: CollectionUuid) {
+        if let Some(watch) = self.watches.lock().get_mut(&uuid) {
+            watch.is_whole = true;
+        }
     }
 
     /// The rule of a collection with an empty tally; `None` if the collection is kept or emptied as a whole.
@@ -222,7 +241,12 @@ impl Source for Ruled {
         }
         match self.open(uuid, after.clone()).await? {
             Some(rows) => Ok(Box::new(rows)),
-            None => self.source.rows(uuid, after).await,
+            None => Ok(Box::new(KeptRows {
+                ruled: self,
+                uuid,
+                is_from_start: after.is_none(),
+                rows: self.source.rows(uuid, after).await?,
+            })),
         }
     }
 
@@ -243,6 +267,30 @@ impl Source for Ruled {
             kept_files: None,
             run,
         }))
+    }
+}
+
+/// Reads a collection that no rule changes.
+struct KeptRows<'a> {
+    ruled: &'a Ruled,
+    uuid: CollectionUuid,
+    is_from_start: bool,
+    rows: Box<dyn Rows + 'a>,
+}
+
+#[async_trait]
+impl Rows for KeptRows<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
+        let batch = self.rows.next_batch().await?;
+        self.ruled.look_at(self.uuid, &batch, Paths::All);
+        if batch.is_empty() && self.is_from_start {
+            self.ruled.note_end(self.uuid);
+        }
+        Ok(batch)
+    }
+
+    fn passed_over(&self) -> Option<u64> {
+        self.rows.passed_over()
     }
 }
 
@@ -284,6 +332,7 @@ impl RuledRows<'_> {
         if batch.is_empty() {
             if self.is_from_start {
                 self.run.tally.is_whole = true;
+                self.ruled.note_end(self.uuid);
                 self.ruled.tallies.lock().insert(self.uuid, self.run.tally.clone());
             }
             return Ok(None);
@@ -292,8 +341,14 @@ impl RuledRows<'_> {
         let mut kept = self
             .filter_batch(batch)
             .map_err(|_| rule_error(&applied.name, QUERY_FAILED))?;
+        let changes_documents = self.run.rewrite.only.is_some() || !self.run.rewrite.masks.all.is_empty();
+        if changes_documents {
+            self.ruled.look_at(self.uuid, &kept, Paths::Forbidden);
+        }
         self.project_and_mask(&mut kept)
             .map_err(|reason| rule_error(&applied.name, &reason))?;
+        let paths = if changes_documents { Paths::Others } else { Paths::All };
+        self.ruled.look_at(self.uuid, &kept, paths);
         Ok(Some(kept))
     }
 

@@ -1,4 +1,5 @@
 mod doubts;
+mod excluded;
 mod results;
 
 use std::collections::BTreeSet;

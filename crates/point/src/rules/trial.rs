@@ -25,17 +25,18 @@ impl Ruled {
     /// that it must have.
     pub async fn try_for_plan(&self, view: &mut RulesView, mut budget: u64) -> Result<(), SourceError> {
         // The small collections come first, and leave the rest of their share to the large ones.
-        let rewritten = self.rules.rewritten();
+        let tried = self.rules.tried();
         let mut waiting = self.collections();
-        waiting.retain(|collection| rewritten.contains(&collection.uuid));
+        waiting.retain(|collection| tried.contains(&collection.uuid));
         waiting.sort_by_key(|collection| collection.bytes);
 
         let mut runs = Vec::new();
         for (done, collection) in waiting.iter().enumerate() {
+            let share = budget / (waiting.len() - done) as u64;
             let Some(mut rows) = self.open(collection.uuid, None).await? else {
+                budget = budget.saturating_sub(self.look_through(collection.uuid, share).await?);
                 continue;
             };
-            let share = budget / (waiting.len() - done) as u64;
             while rows.read_batch().await?.is_some() {
                 if rows.run.tally.bytes_read > share && rows.run.unmatched_mask().is_none() {
                     break;
@@ -57,17 +58,36 @@ impl Ruled {
         for uuid in self.rules.rewritten() {
             runs.extend(self.run_to_end(uuid).await?);
         }
+        for uuid in self.rules.watches.keys() {
+            self.look_through(*uuid, u64::MAX).await?;
+        }
 
         let doubts = self
             .doubts(&runs)
             .map_err(|doubts| SourceError::Rule(format!("{FAILED_BY_DOUBT}: {doubts}")))?;
-        let warnings = abridge(&doubts.settled)
+        let warnings = abridge(&[doubts.settled, doubts.advisory].concat())
             .into_iter()
             .map(|doubt| format!("{WARNING}{doubt}"));
 
         runs.retain(|run| run.applied.is_restored);
         runs.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
         Ok(warnings.chain(self.count_lines(&runs)).collect())
+    }
+
+    /// Reads about `budget` bytes of a collection to look for excluded ids, unless all of it was seen. Returns the bytes read.
+    async fn look_through(&self, uuid: CollectionUuid, budget: u64) -> Result<u64, SourceError> {
+        if self.watches.lock().get(&uuid).is_none_or(|watch| watch.is_whole) {
+            return Ok(0);
+        }
+
+        let mut bytes = 0;
+        let mut rows = self.rows(uuid, None).await?;
+        while bytes <= budget
+            && let batch @ [_, ..] = &rows.next_batch().await?[..]
+        {
+            bytes += batch.iter().map(|row| row.doc.len() as u64).sum::<u64>();
+        }
+        Ok(bytes)
     }
 
     /// Reads one collection until it has shown every mask that it must have, and fails if it does not.
@@ -96,6 +116,13 @@ impl Ruled {
                     doubts.settled.push(format!("{name}: {doubt}"));
                 }
             }
+        }
+
+        doubts.advisory.extend(self.rules.advisory_doubts.iter().cloned());
+        for (uuid, watch) in self.watches.lock().iter() {
+            let name = &self.rules.collections[uuid].name;
+            doubts.settled.extend(watch.certain_doubts(name));
+            doubts.advisory.extend(watch.advisory_doubts(name));
         }
 
         if self.rules.is_strict && !doubts.settled.is_empty() {
@@ -183,7 +210,7 @@ fn add_findings(runs: &[RuleRun<'_>], doubts: Doubts, view: &mut RulesView) {
     view.trial = Some(RulesTrial {
         documents_read: runs.iter().map(|run| run.tally.read).sum(),
         is_complete: runs.iter().all(|run| run.tally.is_whole),
-        doubts: doubts.settled,
+        doubts: [doubts.settled, doubts.advisory].concat(),
         open_doubts: doubts.open,
     });
 }
