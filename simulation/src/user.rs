@@ -128,7 +128,11 @@ fn archive(replica_set: Option<String>, at: At) -> RestoreOrder {
         with_settings: true,
         ..RestoreRequest::everything(at, Destination::Archive)
     };
-    RestoreOrder { request, token: None }
+    RestoreOrder {
+        request,
+        token: None,
+        by: None,
+    }
 }
 
 fn follower() -> RestoreOrder {
@@ -141,7 +145,11 @@ fn follower() -> RestoreOrder {
         follow: Some(options),
         ..RestoreRequest::everything(At::Latest, Destination::Uri(crate::target::URI.to_owned()))
     };
-    RestoreOrder { request, token: None }
+    RestoreOrder {
+        request,
+        token: None,
+        by: None,
+    }
 }
 
 /// A GET request.

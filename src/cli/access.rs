@@ -8,9 +8,12 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::errln;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView, Revocation, RunningRestore};
+use headwater_protocol::admin::RestoreView;
 use serde_json::json;
 
+use crate::cli::follower::whole_seconds;
+use crate::cli::past::printable;
 use crate::cli::{complete, preview, typed};
 use crate::confirm;
 use crate::keys::NewFile;
@@ -47,6 +50,9 @@ pub enum Access {
         /// Let an agent key cover all deployments, future ones too. It can fetch their connection strings
         #[arg(long)]
         all_deployments: bool,
+        /// Let the key stop working after this time, such as 90d [default: never]
+        #[arg(long, value_name = "DURATION", value_parser = whole_seconds)]
+        expires: Option<u64>,
         /// Write the key to this new file instead of printing it; an existing file is never overwritten
         #[arg(long, alias = "to-file", value_name = "FILE", value_parser = typed::path())]
         to: Option<PathBuf>,
@@ -104,6 +110,7 @@ impl Access {
                 agent: _,
                 deployment,
                 all_deployments,
+                expires,
                 to,
             } => {
                 let file = to.as_deref().map(NewFile::prepare).transpose()?;
@@ -112,6 +119,7 @@ impl Access {
                     role: role.map_or(KeyRole::Agent, Role::key_role),
                     deployments: deployment,
                     all_deployments,
+                    lifetime_seconds: expires,
                 };
                 let created: CreatedKey = client.post("/api/v1/access/keys", &request).await?;
 
@@ -146,15 +154,19 @@ impl Access {
                     let error = CommandError::new(Exit::NotFound, format!("there is no key {name}"));
                     return Err(error.help("`headwater access list` lists the keys"));
                 };
-                preview::print(format, json!({ "key": view }), &revocation(view, &views))
+                let restores: Vec<RestoreView> = client.get("/api/v1/restores").await?;
+                let left = Revocation::of(&name, &restores);
+                let planned = json!({ "key": view, "running": left.running, "unattributed": left.unattributed });
+                preview::print(format, planned, &(revocation(view, &views) + &left_running(&left)))
             }
             Access::Revoke { name, yes, .. } => {
                 let about = format!("The key {name} stops working for good. An agent that uses it stops backing up.");
                 confirm::if_interactive(&about, &name.to_string(), yes, format)?;
 
-                client.delete(&format!("/api/v1/access/keys/{name}")).await?;
-                format.print(&serde_json::json!({ "revoked": name }), |_| {
-                    format!("The key {name} is revoked.")
+                let left: Revocation = client.delete_and_read(&format!("/api/v1/access/keys/{name}")).await?;
+                let result = json!({ "revoked": name, "running": left.running, "unattributed": left.unattributed });
+                format.print(&result, |_| {
+                    format!("The key {name} is revoked.{}", left_running(&left))
                 })
             }
         }
@@ -178,6 +190,25 @@ fn revocation(view: &KeyView, all: &[KeyView]) -> String {
     )
 }
 
+/// A line for each restore that goes on without the key.
+fn left_running(left: &Revocation) -> String {
+    let line = |restore: &RunningRestore, ordered: &str| {
+        let RunningRestore { id, deployment, .. } = restore;
+        let sent = if restore.is_follower { "every new write" } else { "data" };
+        format!(
+            "\nRestore {id}, {ordered}, still sends {sent} of {deployment} to {}; `headwater restores cancel {id}` ends it.",
+            printable(&restore.to)
+        )
+    };
+
+    let own = left.running.iter().map(|restore| line(restore, "which it ordered"));
+    let others = left
+        .unattributed
+        .iter()
+        .map(|restore| line(restore, "whose key is not recorded"));
+    own.chain(others).collect()
+}
+
 fn list(views: &[KeyView]) -> String {
     let row = |view: &KeyView| {
         vec![
@@ -186,11 +217,19 @@ fn list(views: &[KeyView]) -> String {
             scope(&view.deployments),
             format!("hw_{}_…", view.id),
             view.created.clone(),
+            view.created_by
+                .as_ref()
+                .map_or_else(|| "-".to_owned(), ToString::to_string),
+            match &view.expires {
+                Some(time) if view.is_expired => format!("{time} (expired)"),
+                Some(time) => time.clone(),
+                None => "never".to_owned(),
+            },
         ]
     };
     let rows = views.iter().map(row).collect();
     table(
-        &["name", "role", "deployments", "key", "created"],
+        &["name", "role", "deployments", "key", "created", "by", "expires"],
         rows,
         "There are no keys.",
     )
@@ -241,6 +280,9 @@ mod tests {
             role,
             deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
             created: "2026-11-23T04:00:00Z".to_owned(),
+            created_by: None,
+            expires: None,
+            is_expired: false,
         }
     }
 

@@ -555,7 +555,11 @@ pub async fn start(
 
     let path = format!("/api/v1/deployments/{}/restores", source.deployment);
     let token = Some(rand::random());
-    let order = RestoreOrder { request, token };
+    let order = RestoreOrder {
+        request,
+        token,
+        by: None,
+    };
     planned(async || client.post_idempotent(&path, &order).await).await
 }
 

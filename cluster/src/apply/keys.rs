@@ -8,6 +8,10 @@ use crate::records::keys::{Key, RevokedKey, SuppliedKey};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
+/// An expired key is remembered as revoked, so that no file of a daemon brings it back. Keys of up to a day are not, since they would
+/// push all others out of that list.
+const BRIEF_KEY_MS: i64 = 86_400_000;
+
 fn is_hexadecimal(text: &str) -> bool {
     text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
@@ -41,14 +45,19 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         None => {}
     }
 
-    if state.keys.values().any(|known| known.name == key.name) {
+    // An expired key stays listed until its name or its room is needed.
+    let is_full = state.keys.len() >= limits::KEYS_MAX;
+    let gives_way = |known: &Key| known.is_expired(key.created_ms) && (is_full || known.name == key.name);
+    let staying = || state.keys.values().filter(|known| !gives_way(known));
+
+    if staying().any(|known| known.name == key.name) {
         let message = format!(
             "a key named {} already exists; revoke it first, or choose another name",
             key.name
         );
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
-    if state.keys.len() >= limits::KEYS_MAX {
+    if staying().count() >= limits::KEYS_MAX {
         let message = format!(
             "cannot create the key: the limit of {} keys is reached. Revoke one first",
             limits::KEYS_MAX
@@ -56,6 +65,12 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         return Err(Response::refused(RejectionKind::Limit, message));
     }
 
+    for expired in Vec::from_iter(state.keys.values().filter(|known| gives_way(known)).cloned()) {
+        if expired.expires_ms > Some(expired.created_ms.saturating_add(BRIEF_KEY_MS)) {
+            remember_revoked(state, expired);
+        }
+    }
+    state.keys.retain(|_, known| !gives_way(known));
     state.keys.insert(id.to_owned(), key.clone());
     Ok(Response::Done)
 }

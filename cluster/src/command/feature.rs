@@ -38,6 +38,9 @@ impl Command {
             Command::SetExpiryTime { .. } => Feature::ExpiryTime,
             Command::PlaceHold { hold, .. } if hold.extent.is_some() => Feature::LossExtents,
             Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
+            Command::AddKey { key, .. } if key.expires_ms.is_some() || key.created_by.is_some() => {
+                Feature::KeyLifetimes
+            }
             Command::FinishRotation { .. } => Feature::PendingRotations,
             Command::SaveTextPiece { .. } => Feature::TextPieces,
             Command::RecordDrill { .. } => Feature::Drills,

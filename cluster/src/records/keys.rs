@@ -23,6 +23,19 @@ pub struct Key {
     pub hash: String,
     /// By the submitter's clock, milliseconds since 1970.
     pub created_ms: i64,
+    /// When it stops working, milliseconds since 1970. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_ms: Option<i64>,
+    /// The name of the key that created it; `None` for one from a file of a node. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<KeyName>,
+}
+
+impl Key {
+    /// Whether its time is over.
+    pub fn is_expired(&self, now_ms: i64) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+    }
 }
 
 /// A key that was replaced or revoked.

@@ -130,6 +130,8 @@ pub fn add_key(n: u64) -> Command {
             role: KeyRole::Agent,
             scope: BTreeSet::new(),
             hash: key(n),
+            expires_ms: None,
+            created_by: None,
             created_ms: 0,
         },
     }

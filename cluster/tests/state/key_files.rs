@@ -15,6 +15,8 @@ pub fn supplied(node: u64, id: &str) -> SuppliedKey {
         role: KeyRole::Agent,
         scope: [].into(),
         hash: id.repeat(32),
+        expires_ms: None,
+        created_by: None,
         created_ms: 1,
     };
     SuppliedKey {

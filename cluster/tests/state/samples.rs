@@ -90,6 +90,8 @@ pub fn add_key(id: &str) -> Command {
             role: KeyRole::Agent,
             scope: [deployment()].into(),
             hash: id.repeat(32),
+            expires_ms: None,
+            created_by: None,
             created_ms: 1,
         },
     }

@@ -6,12 +6,15 @@ use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::keys::SuppliedKey;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Key, key_files};
-use headwater_model::{DeploymentName, KeyName, KeyRole};
+use headwater_model::{DeploymentName, Feature, KeyName, KeyRole};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+
+/// Ten years. A key that must last longer needs no expiry.
+const LIFETIME_MAX_S: u64 = 3653 * 86_400;
 
 /// The caller, identified by its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,11 +49,11 @@ pub struct Access {
 }
 
 impl Access {
-    /// The caller with this key; `None` if the key is not known.
+    /// The caller with this key; `None` if the key is not known, or has expired.
     pub fn bearer(&self, key: &str) -> Option<Principal> {
         let state = self.ctx.control.state();
         let id = key_id(key)?;
-        let record = state.keys.get(id)?;
+        let record = state.keys.get(id).filter(|key| !key.is_expired(self.ctx.now_ms()))?;
 
         // `blake3::Hash` compares in constant time.
         let is_valid = blake3::Hash::from_hex(&record.hash).is_ok_and(|hash| hash == blake3::hash(key.as_bytes()));
@@ -75,6 +78,8 @@ impl Access {
                 role,
                 scope: BTreeSet::new(),
                 hash: hash(key),
+                expires_ms: None,
+                created_by: None,
                 created_ms: self.ctx.now_ms(),
             },
         };
@@ -86,8 +91,10 @@ impl Access {
     }
 
     /// Creates a key. Only this answer has its secret.
-    pub async fn create_key(&self, request: CreateKey) -> Result<CreatedKey, RequestError> {
+    pub async fn create_key(&self, request: CreateKey, by: &Principal) -> Result<CreatedKey, RequestError> {
         check(&request)?;
+        let now_ms = self.ctx.now_ms();
+        let records_creator = self.ctx.control.state().has(Feature::KeyLifetimes);
 
         let mut id = [0; 4];
         let mut secret = [0; 32];
@@ -102,9 +109,13 @@ impl Access {
             role: request.role,
             scope: request.deployments.into_iter().collect(),
             hash: hash(&text),
-            created_ms: self.ctx.now_ms(),
+            created_ms: now_ms,
+            expires_ms: request
+                .lifetime_seconds
+                .map(|seconds| now_ms.saturating_add_unsigned(seconds * 1000)),
+            created_by: records_creator.then(|| by.name.clone()),
         };
-        let view = view(&id, &key);
+        let view = view(&id, &key, now_ms);
 
         submit(&self.ctx.control, Command::AddKey { id, key }).await?;
         Ok(CreatedKey { key: text, view })
@@ -113,7 +124,11 @@ impl Access {
     /// All keys, by their names.
     pub fn keys(&self) -> Vec<KeyView> {
         let state = self.ctx.control.state();
-        let mut views: Vec<_> = state.keys.iter().map(|(id, key)| view(id, key)).collect();
+        let mut views: Vec<_> = state
+            .keys
+            .iter()
+            .map(|(id, key)| view(id, key, self.ctx.now_ms()))
+            .collect();
         views.sort_by(|a, b| a.name.cmp(&b.name));
         views
     }
@@ -134,7 +149,9 @@ impl Access {
 /// An agent's key can fetch the connection strings of its deployments, so it must name them or ask for all. An
 /// administrator can create keys for any deployment, so limiting its own key would protect nothing.
 fn check(request: &CreateKey) -> Result<(), RequestError> {
+    let is_unfit = |seconds: u64| !(1..=LIFETIME_MAX_S).contains(&seconds);
     let message = match (request.role, request.deployments.is_empty()) {
+        _ if request.lifetime_seconds.is_some_and(is_unfit) => "a key can expire after one second to ten years",
         (_, false) if request.all_deployments => "a key is either for all deployments or for the listed ones",
         (KeyRole::Agent, true) if !request.all_deployments => {
             "an agent key must list the deployments that it may back up, or have all_deployments"
@@ -149,13 +166,16 @@ fn hash(key: &str) -> String {
     blake3::hash(key.as_bytes()).to_hex().to_string()
 }
 
-fn view(id: &str, key: &Key) -> KeyView {
+fn view(id: &str, key: &Key, now_ms: i64) -> KeyView {
     KeyView {
         name: key.name.clone(),
         id: id.to_owned(),
         role: key.role,
         deployments: key.scope.iter().cloned().collect(),
         created: rfc3339(key.created_ms),
+        created_by: key.created_by.clone(),
+        expires: key.expires_ms.map(rfc3339),
+        is_expired: key.is_expired(now_ms),
     }
 }
 
@@ -187,6 +207,7 @@ mod tests {
             role,
             deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
             all_deployments: false,
+            lifetime_seconds: None,
         };
         let for_all = |request| {
             check(&CreateKey {

@@ -163,6 +163,7 @@ features! {
         EarlyExpiryChoices: "A snapshot of a sharded cluster can be kept or given a date before it is complete.",
         RecordedDecisions: "An undo that has nothing to write records that it has settled its selection.",
         RestoresThroughMongos: "A restore writes through a mongos, and shards the collections there.",
+        KeyLifetimes: "An API key can expire, and records its creator.",
     }
 }
 

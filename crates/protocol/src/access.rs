@@ -6,6 +6,8 @@
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
+use crate::admin::{RestoreState, RestoreView};
+
 const KEY_PREFIX: &str = "hw_";
 
 /// Builds the text of a key.
@@ -42,6 +44,9 @@ pub struct CreateKey {
     /// Confirms that the key of an agent is for all deployments, future ones too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_deployments: bool,
+    /// After how many seconds the key stops working; by default never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifetime_seconds: Option<u64>,
 }
 
 /// An API key that was created.
@@ -69,6 +74,72 @@ pub struct KeyView {
     pub deployments: Vec<DeploymentName>,
     /// When it was created, as RFC 3339.
     pub created: String,
+    /// The name of the key that created it. Null for a key from a daemon's file, and for one of a release before 0.6.0.
+    #[serde(default)]
+    pub created_by: Option<KeyName>,
+    /// When it stops working, as RFC 3339; null for never.
+    #[serde(default)]
+    pub expires: Option<String>,
+    /// Whether that time has passed.
+    #[serde(default)]
+    pub is_expired: bool,
+}
+
+/// The key that has ordered something.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OrderingKey {
+    /// Its name, which a later key may have again.
+    pub name: KeyName,
+    /// Its id.
+    pub id: String,
+}
+
+/// What goes on although a key is revoked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Revocation {
+    /// The running restores and followers that a key of this name has ordered.
+    #[serde(default)]
+    pub running: Vec<RunningRestore>,
+    /// The running ones that do not record their key, as those of releases before 0.6.0.
+    #[serde(default)]
+    pub unattributed: Vec<RunningRestore>,
+}
+
+/// A restore that still writes to its target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RunningRestore {
+    /// Its number.
+    pub id: u64,
+    /// The deployment whose data it sends.
+    pub deployment: DeploymentName,
+    /// Its target, without a password.
+    pub to: String,
+    /// Whether it also sends every new write.
+    pub is_follower: bool,
+}
+
+impl Revocation {
+    /// What the key with this name leaves among `restores`. The name decides, so that the orders of an expired predecessor count.
+    pub fn of(name: &KeyName, restores: &[RestoreView]) -> Revocation {
+        let mut revocation = Revocation::default();
+        for restore in restores.iter().filter(|restore| restore.state == RestoreState::Running) {
+            let list = match &restore.ordered_by {
+                Some(key) if key.name == *name => &mut revocation.running,
+                Some(_) => continue,
+                None => &mut revocation.unattributed,
+            };
+            list.push(RunningRestore {
+                id: restore.id,
+                deployment: restore.plan.replica_set.deployment().clone(),
+                to: restore.plan.to.clone(),
+                is_follower: restore.follower.is_some(),
+            });
+        }
+        revocation
+    }
 }
 
 /// The key that made a request, and what it may do.

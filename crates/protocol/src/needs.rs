@@ -169,11 +169,14 @@ impl Request for CreateKey {
             role,
             deployments: _,
             all_deployments,
+            lifetime_seconds,
         } = self;
 
         // A key of another role has always covered all deployments unless it names some.
         let is_for_all_agents = *role == KeyRole::Agent && *all_deployments;
-        Needs::default().when(is_for_all_agents, "--all-deployments", Feature::AgentKeysForAll)
+        Needs::default()
+            .when(is_for_all_agents, "--all-deployments", Feature::AgentKeysForAll)
+            .when(lifetime_seconds.is_some(), "--expires", Feature::KeyLifetimes)
     }
 }
 
@@ -280,7 +283,11 @@ impl Request for RestoreRequest {
 
 impl Request for RestoreOrder {
     fn needs(&self) -> Needs {
-        let RestoreOrder { request, token: _ } = self;
+        let RestoreOrder {
+            request,
+            token: _,
+            by: _,
+        } = self;
 
         request.needs()
     }
@@ -444,7 +451,7 @@ mod tests {
         );
         assert_levels::<CreateKey>(
             &json!({ "name": "a", "role": "agent" }),
-            &[("all_deployments", json!(true), 4)],
+            &[("all_deployments", json!(true), 4), ("lifetime_seconds", json!(60), 6)],
         );
         assert_levels::<CheckRequest>(&json!({}), &[("source", json!(true), 2), ("copy", json!("a"), 4)]);
         assert_levels::<ScheduleChange>(

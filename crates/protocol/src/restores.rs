@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
+use crate::access::OrderingKey;
 use crate::admin::{Behind, Position, RestoreRules, RulesView};
 use crate::follow::{FollowOptions, FollowerView};
 use crate::read_back::{Provenance, ReadBackReport};
@@ -118,6 +119,9 @@ pub struct RestoreOrder {
     /// one started, so a request without an answer can be repeated safely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
+    /// The key of the request. The service sets it, and no caller can.
+    #[serde(skip)]
+    pub by: Option<OrderingKey>,
 }
 
 /// What to restore, and where to.
@@ -452,6 +456,9 @@ pub struct RestoreView {
     pub waits_for: Option<u64>,
     /// When it was requested, as RFC 3339.
     pub created: String,
+    /// The key that ordered it. It is absent for a restore of a release before 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordered_by: Option<OrderingKey>,
     /// When it ended, as RFC 3339; `null` while it runs, and for restores that ended in release 0.1.0.
     #[serde(default)]
     pub ended: Option<String>,

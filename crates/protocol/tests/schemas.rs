@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use headwater_model::NamespaceFilter;
-use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView, Revocation};
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, Duplicates, DuplicatesRequest,
@@ -127,6 +127,7 @@ fn schemas() -> Map<String, Value> {
             CallerView,
             KeyView,
             CreatedKey,
+            Revocation,
             AuditView,
             Accepted,
             RequestError,

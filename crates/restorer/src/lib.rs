@@ -129,6 +129,7 @@ pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> 
         left_out: restore.left_out.clone(),
         waits_for: None,
         created: rfc3339(restore.created_ms),
+        ordered_by: stored.ordered_by,
         ended: restore.ended_ms.map(rfc3339),
         seconds: seconds(restore),
         verification: read_back::stored_report(restore)?,

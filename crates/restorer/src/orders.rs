@@ -124,10 +124,11 @@ impl Orders {
             let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
             retry_if_expired(|| async {
                 // A follower that continues at the mark of its target loads nothing, so it needs only a point in time.
-                let plan = match following.as_ref().and_then(|following| following.mark) {
+                let mut plan = match following.as_ref().and_then(|following| following.mark) {
                     Some(_) => self.point_only(&request).await?,
                     None => self.plan_to_start(&request).await?,
                 };
+                plan.stored.ordered_by.clone_from(&order.by);
                 create(&self.ctx, token, plan, following.clone()).await
             })
             .await

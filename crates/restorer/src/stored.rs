@@ -3,6 +3,7 @@
 use headwater_cluster::restores::stored_warnings;
 use headwater_cluster::{Level, Restore};
 use headwater_model::{Feature, limits};
+use headwater_protocol::access::OrderingKey;
 use headwater_protocol::admin::{RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,9 @@ pub struct StoredRequest {
     /// there, but the application can create a collection before the restore ends or is resumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spares_source: bool,
+    /// The key that ordered it. Older daemons ignore that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordered_by: Option<OrderingKey>,
 }
 
 impl StoredRequest {
@@ -50,6 +54,7 @@ impl StoredRequest {
             rules_object: None,
             rules_pieces: None,
             spares_source: false,
+            ordered_by: None,
         }
     }
 

@@ -45,7 +45,7 @@ impl ApiError {
     }
 
     pub(crate) fn unknown_key() -> Self {
-        let message = "this API key is unknown or revoked; use a key that this cluster issued";
+        let message = "this API key is unknown or revoked, or has expired; use a key that this cluster issued";
         RequestError::new(RequestErrorKind::Unauthorized, message).into()
     }
 

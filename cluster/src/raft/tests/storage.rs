@@ -46,6 +46,8 @@ fn add_key(n: u64) -> Command {
             role: KeyRole::Agent,
             scope: BTreeSet::new(),
             hash: hash(n),
+            expires_ms: None,
+            created_by: None,
             created_ms: 0,
         },
     }

@@ -152,6 +152,7 @@ impl Prepared {
             let order = RestoreOrder {
                 request: work.request.clone(),
                 token: None,
+                by: None,
             };
             let following = Following {
                 promotion: Some(promotion),

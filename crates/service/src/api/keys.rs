@@ -1,8 +1,7 @@
 //! API keys and the audit log.
 
 use headwater_model::KeyName;
-use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
-use headwater_protocol::agent::Accepted;
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView, Revocation};
 
 use crate::access::Authorized;
 use crate::endpoint::{Answer, Endpoint, delete, get, post};
@@ -14,7 +13,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/access/caller", View, "access caller", "Shows the key that makes the request, and what it may do.", caller),
         get("/api/v1/access/keys", Administer, "access list", "Lists the API keys, without their secrets.", list),
         post("/api/v1/access/keys", Administer, "access create", "Creates an API key. Only this answer contains its secret.", create),
-        delete("/api/v1/access/keys/{key}", Administer, "access revoke", "Revokes the API key with this name.", revoke),
+        delete("/api/v1/access/keys/{key}", Administer, "access revoke", "Revokes the API key with this name, and lists the restores that it leaves running.", revoke),
         get("/api/v1/access/log", Administer, "access log", "Shows the audit log, the newest entry first.", log),
     ]
 }
@@ -37,13 +36,13 @@ async fn list(request: Authorized) -> Answer<Vec<KeyView>> {
 
 async fn create(request: Authorized, key: CreateKey) -> Answer<CreatedKey> {
     request.audit_about(format!("key {}, {}", key.name, key.role));
-    Ok(request.api.access.create_key(key).await?)
+    Ok(request.api.access.create_key(key, &request.caller).await?)
 }
 
-async fn revoke(request: Authorized) -> Answer<Accepted> {
+async fn revoke(request: Authorized) -> Answer<Revocation> {
     let name = KeyName::new(request.parameter("key"))?;
     request.api.access.revoke_key(&name).await?;
-    Ok(Accepted {})
+    Ok(Revocation::of(&name, &request.api.restores.restores().await?))
 }
 
 async fn log(request: Authorized) -> Answer<Vec<AuditView>> {

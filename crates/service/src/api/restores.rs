@@ -1,6 +1,7 @@
 //! Restores and their archives.
 
 use headwater_model::Ts;
+use headwater_protocol::access::OrderingKey;
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
 use headwater_protocol::drills::{DrillReport, DrillStatus};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
@@ -93,7 +94,11 @@ async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestoreP
     Ok(plan)
 }
 
-async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<RestoreView> {
+async fn start_restore(request: Authorized, mut order: RestoreOrder) -> Answer<RestoreView> {
+    order.by = Some(OrderingKey {
+        name: request.caller.name.clone(),
+        id: request.caller.id.clone(),
+    });
     let view = request
         .api
         .restores

@@ -479,3 +479,56 @@ async fn secrets_are_in_no_log_no_error_and_no_list_of_processes() -> Result<()>
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_expires_shows_its_creator_and_names_the_follower_that_it_leaves() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, target) = tokio::try_join!(source(&env), env.replica_set(ReplicaSetSpec::single().not_replayable()))?;
+    let mut headwater = env.headwater()?;
+    headwater.start_quickstart(&source.uri(), "default").await?;
+    until_complete(&headwater).await?;
+
+    let brief = key(&headwater, "brief", &["--role", "viewer", "--expires", "1s"]).await?;
+    let ann = key(&headwater, "ann", &["--role", "restorer", "--expires", "90d"]).await?;
+    let is_expired = |keys: &Value| (keys[1]["name"] == "brief" && keys[1]["is_expired"] == true).then(|| keys.clone());
+    let keys = headwater.until("the expiry", &["access", "list"], is_expired).await?;
+    ensure!(
+        keys[0]["created_by"] == "node-1-admin" && keys[0]["is_expired"] == false,
+        "{keys}"
+    );
+    refused(&headwater, &brief, &["status"], "has expired").await?;
+    key(&headwater, "brief", &["--role", "viewer"]).await?;
+
+    let follow = [
+        "restore",
+        "default",
+        "--at",
+        "latest",
+        "--follow",
+        "--yes",
+        "--to-uri",
+        &target.uri(),
+    ];
+    let follower = done(&headwater, &ann, &follow).await?;
+    ensure!(follower["ordered_by"]["name"] == "ann", "{follower}");
+    let other = headwater.json(&["access", "revoke", "brief"]).await?;
+    ensure!(
+        other["running"] == serde_json::json!([]) && other["unattributed"] == other["running"],
+        "{other}"
+    );
+
+    let planned = headwater.json(&["access", "revoke", "ann", "--dry-run"]).await?;
+    ensure!(planned["running"][0]["id"] == follower["id"], "{planned}");
+    let revoked = headwater.run(["access", "revoke", "ann"]).await?;
+    ensure!(
+        revoked.stdout.contains("still sends every new write of default"),
+        "{revoked:?}"
+    );
+
+    let cancelled = headwater.paste(&revoked.stdout, "restores cancel", &[]).await?;
+    let shown = headwater
+        .json(&["restores", "show", &follower["id"].to_string()])
+        .await?;
+    ensure!(shown["state"] == "cancelled", "{cancelled:?}");
+    Ok(())
+}
