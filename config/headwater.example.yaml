@@ -41,6 +41,16 @@ encryption:
   masterKey: ""                       # name of the master key for new data keys, with masterKeyCommand
   byDefault: "off"                    # on or off: whether new deployments are encrypted, unless --encrypt or --no-encrypt is given
 
+policy:
+  encryption: optional                # required or optional: whether an API key may add a deployment without encryption
+  retention:
+    base: ""                          # least days to keep every snapshot; empty for no floor
+    daily: ""                         # least days to keep daily snapshots; empty for no floor
+    weekly: ""                        # least weeks to keep weekly snapshots; empty for no floor
+    monthly: ""                       # least months to keep monthly snapshots; empty for no floor
+    yearly: ""                        # least years to keep yearly snapshots; empty for no floor
+    window: ""                        # least hours of the point-in-time window; empty for no floor
+
 snapshots:
   interval: 6h                        # default interval between snapshots
   windowImageEntries: 2000000         # oplog entries after which an image is kept for faster restores within the window; 0 keeps none

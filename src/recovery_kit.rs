@@ -8,6 +8,7 @@ use headwater_config::paths::{SELF_CONTAINED, with_files};
 use headwater_config::settings::text_of;
 use headwater_config::{MasterKeySource, Settings, SettingsError, Sources};
 use headwater_model::StoreUri;
+use headwater_model::retention::{Floor, PERIODS, Period};
 use headwater_model::store_uri::S3Store;
 use serde_json::json;
 
@@ -76,6 +77,22 @@ impl CopiedFile {
     }
 }
 
+/// The section with the floor. Without it, a recovered cluster would begin to lower the floor that the store has.
+fn policy(floor: &Floor) -> String {
+    if floor.is_empty() {
+        return String::new();
+    }
+
+    let least = |period: &Period| format!("{}: {}{}", period.name, floor.least(period), period.unit.suffix());
+    let periods = Vec::from_iter(PERIODS.iter().map(least)).join(", ");
+    let encryption = if floor.requires_encryption {
+        "required"
+    } else {
+        "optional"
+    };
+    format!("policy:\n  retention: {{{periods}}}\n  encryption: {encryption}\n")
+}
+
 impl Kit {
     /// The kit of a daemon with these settings. Addresses, certificates and channels belong to the lost machine.
     ///
@@ -103,8 +120,9 @@ impl Kit {
             }
         }
 
-        // The settings of each second copy repeat the section that begins here.
-        let encryption_from = kit.settings.len();
+        // The settings of each second copy repeat the sections that begin here.
+        let shared_from = kit.settings.len();
+        kit.settings.push_str(&policy(&settings.floor));
         kit.settings.push_str("encryption:\n");
         kit.settings.push_str(
             "  # byDefault applies only to deployments that you add later. Encrypted backups stay encrypted.\n",
@@ -138,7 +156,7 @@ impl Kit {
             let text = format!(
                 "{SELF_CONTAINED}\nstore:\n  uri: {}\n{}",
                 json!(uri),
-                &kit.settings[encryption_from..]
+                &kit.settings[shared_from..]
             );
             kit.second_settings.push((format!("recovery-{}.yaml", copy.name), text));
         }
@@ -223,5 +241,32 @@ impl Kit {
             second = second.collect::<String>(),
             missing = self.not_included.join("\n- "),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_settings_of_a_kit_keep_the_floor() {
+        fn sources(text: &str) -> Sources<'_> {
+            Sources {
+                flags: Vec::new(),
+                env: &|_| None,
+                exists: &|_| false,
+                file: Some(("/etc/headwater.yaml", text)),
+            }
+        }
+        let floor_of = |text: &str| Settings::resolve(&sources(text)).unwrap().floor;
+
+        let text =
+            "store:\n  copies: [{name: vault, uri: 'file:/vault'}]\npolicy:\n  retention: {daily: 7d, monthly: 13}\n";
+        let kit = Kit::plan(&sources(text), false).unwrap();
+        assert_eq!(floor_of(text).to_string(), "daily 7d, monthly 13mo");
+        assert_eq!(
+            [floor_of(&kit.settings), floor_of(&kit.second_settings[0].1)],
+            [floor_of(text); 2]
+        );
     }
 }

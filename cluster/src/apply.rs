@@ -11,6 +11,7 @@ mod checkpoints;
 mod copies;
 pub(crate) mod deployments;
 mod drills;
+mod floor;
 mod followers;
 mod grooms;
 mod history;
@@ -33,7 +34,8 @@ mod trash;
 mod window_images;
 
 use crate::command::Command;
-use crate::records::response::{Answer, Response};
+use crate::plan::floor::objection;
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::trash::Requester;
 use crate::state::State;
 
@@ -44,11 +46,16 @@ pub fn apply(state: &mut State, command: &Command) -> Response {
 
 /// Like [`apply()`]. If the command leaves an entry in the trash, the entry names the user `by`.
 fn apply_by(state: &mut State, command: &Command, by: Option<&Requester>) -> Response {
+    if let Some(reason) = objection(state, command) {
+        return Response::refused(RejectionKind::Conflict, reason);
+    }
+
     let answer = trash::carry_out_and_trash(state, command, by).unwrap_or_else(|rejection| rejection);
     if !answer.is_refused() {
         integrity::after_command(state, command);
         audit::after_command(state, command);
         drills::after_command(state, command);
+        floor::after_command(state, command);
     }
     answer
 }

@@ -5,6 +5,7 @@ pub mod balancer;
 pub mod checkpoints;
 pub mod copies;
 pub mod expiry_time;
+pub mod floor;
 pub mod history;
 pub mod key_files;
 pub mod leases;

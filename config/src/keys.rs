@@ -300,6 +300,38 @@ pub const ENCRYPTION_BY_DEFAULT: Key = Key {
     path: "encryption.byDefault",
     meaning: "on or off: whether new deployments are encrypted, unless --encrypt or --no-encrypt is given",
 };
+/// The least length of each period of retention, in the order of `PERIODS`.
+pub const POLICY_RETENTION: [Key; 6] = [
+    Key {
+        path: "policy.retention.base",
+        meaning: "least days to keep every snapshot; empty for no floor",
+    },
+    Key {
+        path: "policy.retention.daily",
+        meaning: "least days to keep daily snapshots; empty for no floor",
+    },
+    Key {
+        path: "policy.retention.weekly",
+        meaning: "least weeks to keep weekly snapshots; empty for no floor",
+    },
+    Key {
+        path: "policy.retention.monthly",
+        meaning: "least months to keep monthly snapshots; empty for no floor",
+    },
+    Key {
+        path: "policy.retention.yearly",
+        meaning: "least years to keep yearly snapshots; empty for no floor",
+    },
+    Key {
+        path: "policy.retention.window",
+        meaning: "least hours of the point-in-time window; empty for no floor",
+    },
+];
+/// Whether new deployments must be encrypted.
+pub const POLICY_ENCRYPTION: Key = Key {
+    path: "policy.encryption",
+    meaning: "required or optional: whether an API key may add a deployment without encryption",
+};
 /// The service that notices when Headwater falls silent.
 pub const ALERTS_HEARTBEAT: Key = Key {
     path: "alerts.heartbeat",
@@ -312,7 +344,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 52] = [
+pub const KEYS: [Key; 59] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -336,6 +368,13 @@ pub const KEYS: [Key; 52] = [
     ENCRYPTION_MASTER_KEY_COMMAND,
     ENCRYPTION_MASTER_KEY,
     ENCRYPTION_BY_DEFAULT,
+    POLICY_ENCRYPTION,
+    POLICY_RETENTION[0],
+    POLICY_RETENTION[1],
+    POLICY_RETENTION[2],
+    POLICY_RETENTION[3],
+    POLICY_RETENTION[4],
+    POLICY_RETENTION[5],
     SNAPSHOTS_INTERVAL,
     SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
     SNAPSHOTS_WINDOW_IMAGE_BUDGET,

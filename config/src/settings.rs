@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use headwater_model::limits::{self, MIB};
+use headwater_model::retention::{Floor, PERIODS, RetentionChange};
 use headwater_model::{KeyRole, MasterKeyId, StoreUri, written};
 
 use crate::channels::{self, Channels};
@@ -65,6 +66,8 @@ pub struct Settings {
     pub master_keys: Option<MasterKeySource>,
     /// Whether a new deployment is encrypted if the command that adds it does not say so.
     pub encrypt: bool,
+    /// The least protection of every deployment.
+    pub floor: Floor,
     /// Seconds between snapshots of a deployment without a setting of its own.
     pub snapshot_interval_seconds: u64,
     /// Oplog entries between two window images; 0 for none.
@@ -228,6 +231,7 @@ impl Settings {
             copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,
             master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
+            floor: floor(&lookup)?,
             snapshot_interval_seconds: lookup.get(
                 keys::SNAPSHOTS_INTERVAL,
                 DEFAULT_SNAPSHOT_INTERVAL_SECONDS,
@@ -287,6 +291,39 @@ pub fn agent_read_rate(sources: &Sources<'_>) -> Result<Option<u64>, SettingsErr
 /// A setting as it was written, with its secrets; empty if it is not set.
 pub fn text_of(sources: &Sources<'_>, key: Key) -> Result<String, SettingsError> {
     Lookup::new(sources)?.get(key, String::new(), |text| Ok(text.to_owned()))
+}
+
+fn floor(lookup: &Lookup<'_>) -> Result<Floor, SettingsError> {
+    let mut retention = RetentionChange::default();
+    for (period, key) in PERIODS.iter().zip(keys::POLICY_RETENTION) {
+        let least = lookup.get(key, None, |text| {
+            if text.is_empty() {
+                return Ok(None);
+            }
+            match crate::retention::parser(period.unit)(text)? {
+                0 => Ok(None),
+                count if count <= period.unit.limit() => Ok(Some(count)),
+                _ => Err(format!(
+                    "it can be at most {} {}s",
+                    period.unit.limit(),
+                    period.unit.name()
+                )),
+            }
+        })?;
+        retention.set(period, least);
+    }
+
+    let requires_encryption = lookup.get(keys::POLICY_ENCRYPTION, false, |text| {
+        match text.to_lowercase().as_str() {
+            "required" => Ok(true),
+            "optional" | "" => Ok(false),
+            _ => Err("write required or optional".to_owned()),
+        }
+    })?;
+    Ok(Floor {
+        retention,
+        requires_encryption,
+    })
 }
 
 fn read_rate(lookup: &Lookup<'_>) -> Result<Option<u64>, SettingsError> {

@@ -53,9 +53,11 @@ pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> 
     let nodes = [ctx.node].into();
     let seconds = ctx.tuning.deletion_delay_s.unwrap_or(DELAY_DEFAULT_S);
     submit(&ctx.control, Command::RaiseLevel { level, nodes }).await?;
-    submit(&ctx.control, Command::Trash(TrashCommand::SetDelay { seconds }))
-        .await
-        .map(drop)
+    submit(&ctx.control, Command::Trash(TrashCommand::SetDelay { seconds })).await?;
+    if let Some(command) = trash::plan_floor(&ctx.control.state(), ctx.tuning.floor) {
+        submit(&ctx.control, Command::Trash(command)).await?;
+    }
+    Ok(())
 }
 
 pub(crate) struct TrashKeeper {
@@ -92,7 +94,8 @@ impl TrashKeeper {
 
     async fn count_and_erase(&mut self) -> Result<Duration, RequestError> {
         let state = self.ctx.control.state();
-        if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.measure_span(&state)) {
+        let of_delays = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.measure_span(&state));
+        if let Some(command) = trash::plan_floor(&state, self.ctx.tuning.floor).or(of_delays) {
             submit(&self.ctx.control, Command::Trash(command)).await?;
             // The next span starts now, and not a pause later.
             self.measure_span(&self.ctx.control.state());

@@ -97,7 +97,12 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
             }
         }
         CatalogEntry::Trash { id, entry } => trash::import(state, id, entry),
-        CatalogEntry::Deletions { delay_s, last_id } => {
+        CatalogEntry::Deletions {
+            delay_s,
+            last_id,
+            floor,
+        } => {
+            state.deletions.floor = floor;
             state.deletions.delay_s = delay_s;
             state.deletions.last_id = last_id;
         }

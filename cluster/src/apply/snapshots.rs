@@ -6,8 +6,8 @@ use headwater_model::{Epoch, Feature, Incarnation, Phase, ReplicaSetId, Snapshot
 
 use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
-use crate::plan::expiry_time;
 use crate::plan::tiers::{self, RetentionTags};
+use crate::plan::{expiry_time, floor};
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
 use crate::records::checkpoints::{ChosenExpiry, Outcome};
@@ -126,7 +126,9 @@ pub fn add_complete(state: &mut State, id: &SnapshotId, mut members: BTreeMap<Re
         let keys = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
         let keys: Vec<_> = keys.filter(|(_, id)| *id == superseded_id).cloned().collect();
         for key in keys {
-            if let Some(snapshot) = state.snapshots.get_mut(&key) {
+            // A successor may lack nothing only because a filter has left little to lack.
+            let is_required = floor::required_until_ms(state, &state.snapshots[&key]).is_some();
+            if !is_required && let Some(snapshot) = state.snapshots.get_mut(&key) {
                 retag(snapshot, &tags, snapshot.chosen_expiry_ms());
             }
         }
@@ -135,6 +137,10 @@ pub fn add_complete(state: &mut State, id: &SnapshotId, mut members: BTreeMap<Re
     for (set, mut snapshot) in members {
         let chosen_ms = snapshot.expires_ms;
         retag(&mut snapshot, &tags, chosen_ms);
+        // A user may have chosen the date before anybody knew the tiers.
+        if chosen_ms.is_some() {
+            snapshot.expires_ms = chosen_ms.max(floor::end_of_tiers_ms(&state.deletions.floor, &snapshot));
+        }
         if !state.has(Feature::SnapshotCoverage) {
             snapshot.tiers_end_ms = None;
         }

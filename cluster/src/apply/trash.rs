@@ -9,7 +9,7 @@
 
 use headwater_model::{DeploymentName, Feature, ReplicaSetId, SnapshotId, WrappedKey, limits};
 
-use super::{catalog, deployments, holds, integrity};
+use super::{catalog, deployments, floor, holds, integrity};
 use crate::command::{Command, TrashCommand};
 use crate::plan::expiry_time;
 use crate::plan::trash::entry_for;
@@ -79,6 +79,7 @@ pub(super) fn carry_out(state: &mut State, command: &TrashCommand) -> Answer {
         TrashCommand::Purge { id } => purge(state, *id)?,
         TrashCommand::Age(span) => count_down(state, *span)?,
         TrashCommand::SetDelay { seconds } => set_delay(state, *seconds),
+        TrashCommand::SetFloor(wanted) => floor::set(state, *wanted),
         TrashCommand::Rewrap { id, key } => return rewrap(state, *id, key),
         TrashCommand::Erased { directory } => _ = state.deletions.erasing.remove(directory),
     }
@@ -276,6 +277,8 @@ fn count_down(state: &mut State, span: Span) -> Result<(), Response> {
         Some((seconds, _)) => deletions.delay_s = Some(seconds),
         None => {}
     }
+
+    floor::count_down(state, span.elapsed_ms);
 
     // Entries after `last_id` are younger than the span, which must not count for them.
     let waiting = state

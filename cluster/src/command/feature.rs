@@ -13,6 +13,7 @@ impl Command {
             Command::Trash(TrashCommand::Requested { command, .. }) => {
                 std::cmp::max_by_key(Feature::Trash, command.feature(), |feature| feature.level())
             }
+            Command::Trash(TrashCommand::SetFloor(_)) => Feature::Floor,
             Command::Trash(_) | Command::AddDeployment { directory: Some(_), .. } => Feature::Trash,
             Command::RecordLocks(_) => Feature::ObjectLocks,
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {

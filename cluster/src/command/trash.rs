@@ -1,5 +1,6 @@
 //! The commands of the trash.
 
+use headwater_model::retention::Floor;
 use headwater_model::{DeploymentName, WrappedKey};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,8 @@ pub enum TrashCommand {
         /// The delay.
         seconds: u64,
     },
+    /// Sets the floor. What it raises applies at once, and what it lowers after the delay.
+    SetFloor(Floor),
     /// Like [`Command::RewrapKey`], for a deployment in the trash.
     Rewrap {
         /// The entry.

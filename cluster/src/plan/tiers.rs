@@ -83,7 +83,7 @@ fn period(tier: Tier, ms: i64) -> Date {
 }
 
 /// When a tier ends for a snapshot that completed at `completed_ms`. A tier that the policy turns off ends at that very time.
-fn end_ms(retention: &Retention, tier: Tier, completed_ms: i64) -> i64 {
+pub(super) fn end_ms(retention: &Retention, tier: Tier, completed_ms: i64) -> i64 {
     let days_of_months = |months: u32| {
         let today = date(completed_ms);
         let later = Span::new()

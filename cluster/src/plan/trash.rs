@@ -1,7 +1,9 @@
 //! What a command leaves in the trash, and what the leader does for the trash.
 
+use headwater_model::retention::Floor;
 use headwater_model::{DeploymentName, Feature, NamespaceFilter, ReplicaSetId, SnapshotId, limits};
 
+use super::floor;
 use crate::command::{Command, TrashCommand};
 use crate::queries::{catalog, checkpoints, holds, trash};
 use crate::records::snapshots::DEMAND;
@@ -57,7 +59,10 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
         _ => return None,
     };
 
-    let delay_ms = state.deletions.delay_ms();
+    let delay_ms = state
+        .deletions
+        .delay_ms()
+        .max(floor::wait_in_trash_ms(state, name, &item));
     let entry = TrashEntry {
         directory: state.directory_of(name)?.clone(),
         name: name.clone(),
@@ -153,6 +158,7 @@ pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCom
 
     let left = state.trash.values().map(|entry| entry.left_ms);
     let left = left.chain(deletions.lowering.map(|(_, left_ms)| left_ms));
+    let left = left.chain(deletions.floor_lowering.map(|(_, left_ms)| left_ms));
     let is_time = left
         .filter(|ms| *ms > 0)
         .any(|ms| span.elapsed_ms >= ms.min(COUNT_EVERY_MS));
@@ -160,6 +166,14 @@ pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCom
     // The delay of a new entry counts only from the start of the next span, so the present span is ended at once.
     let is_due = is_time || span.last_id != deletions.last_id || trash::due(state).next().is_some();
     is_due.then_some(TrashCommand::Age(span))
+}
+
+/// The command that brings the floor to the one in the leader's settings, unless that is in force or on its way.
+pub fn plan_floor(state: &State, wanted: Floor) -> Option<TrashCommand> {
+    let deletions = &state.deletions;
+    let coming = deletions.floor_lowering.map_or(deletions.floor, |(lower, _)| lower);
+    let is_due = state.has(Feature::Floor) && !state.recovering && coming != wanted;
+    is_due.then_some(TrashCommand::SetFloor(wanted))
 }
 
 /// The earliest time at which an entry's delay is over, in milliseconds since 1970.

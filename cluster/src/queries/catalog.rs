@@ -269,10 +269,15 @@ fn trash_pieces(state: &State) -> Vec<CatalogEntry> {
         delay_s,
         last_id,
         erasing,
+        floor,
         ..
     } = state.deletions.clone();
-    if delay_s.is_some() || last_id > 0 {
-        pieces.push(CatalogEntry::Deletions { delay_s, last_id });
+    if delay_s.is_some() || last_id > 0 || !floor.is_empty() {
+        pieces.push(CatalogEntry::Deletions {
+            delay_s,
+            last_id,
+            floor,
+        });
     }
     for (directory, remains) in erasing {
         pieces.push(CatalogEntry::Erasing { directory, remains });

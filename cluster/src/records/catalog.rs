@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::retention::Floor;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
@@ -141,6 +142,9 @@ pub enum CatalogEntry {
         delay_s: Option<u64>,
         /// The highest id ever given to an entry of the trash.
         last_id: u64,
+        /// The floor. Since level 6.
+        #[serde(default, skip_serializing_if = "Floor::is_empty")]
+        floor: Floor,
     },
     /// A purged deployment whose objects are still to be deleted.
     Erasing {

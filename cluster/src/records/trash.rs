@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::retention::Floor;
 use headwater_model::{DataKeyId, DeploymentName, NamespaceFilter, SnapshotId, Ts, WrappedKey};
 use serde::{Deserialize, Serialize};
 
@@ -18,13 +19,19 @@ use super::snapshots::Snapshot;
 /// The delay of a new cluster, in seconds. A week outlasts a long weekend in which nobody reads alerts.
 pub const DELAY_DEFAULT_S: u64 = 7 * 86_400;
 
-/// How long deletions wait, and the counters of the trash.
+/// How long deletions wait, what none may touch, and the counters of the trash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletions {
     /// The delay in seconds. `None` in an upgraded cluster until it is set, which acts like 0.
     pub delay_s: Option<u64>,
     /// A lower delay in seconds, and the milliseconds until it takes effect.
     pub lowering: Option<(u64, u64)>,
+    /// The least protection of every deployment. Since level 6.
+    #[serde(default, skip_serializing_if = "Floor::is_empty")]
+    pub floor: Floor,
+    /// A lower floor, and the milliseconds until it takes effect. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floor_lowering: Option<(Floor, u64)>,
     /// The highest id ever given to an entry.
     pub last_id: u64,
     /// Rises whenever time is counted, so that two leaders never count the same time.
@@ -103,7 +110,7 @@ pub struct TrashEntry {
     pub name: DeploymentName,
     /// Who requested it; unknown if the daemon had not yet seen the end of an upgrade.
     pub by: Option<Requester>,
-    /// The delay at that time.
+    /// The delay at that time, or what the floor required if that was longer.
     pub delay_ms: u64,
     /// What is left of it.
     pub left_ms: u64,

@@ -11,6 +11,7 @@ mod clocks;
 mod deployments;
 mod drills;
 mod every_kind;
+mod floor;
 mod followers;
 mod golden;
 mod grooms;

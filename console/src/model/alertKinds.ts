@@ -20,6 +20,7 @@ export const ALERT_KINDS = {
   loss: { scope: "deployment", remedy: "changes" },
   clocks_differ: { scope: "deployment", remedy: "in_text" },
   trash: { scope: "deployment", remedy: "trash" },
+  floor_lowering: { scope: "cluster", remedy: "in_text" },
   lock_expiring: { scope: "cluster", remedy: "stores" },
   store_unsafe: { scope: "cluster", remedy: "in_text" },
   copy_behind: { scope: "cluster", remedy: "stores" },

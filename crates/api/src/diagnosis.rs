@@ -9,6 +9,7 @@ use futures::future::join_all;
 use headwater_cluster::trash::Deletions;
 use headwater_cluster::{Deployment, NodeId, State};
 use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
+use headwater_model::retention::Floor;
 use headwater_model::{BackupState, DeploymentName, readable, redact};
 use headwater_node::context::NodeContext;
 use headwater_peers::rpc;
@@ -60,6 +61,7 @@ impl Doctor {
             diagnose_cluster(&self.cluster.cluster()),
             diagnose_trash(&state.deletions),
         ];
+        findings.extend(diagnose_floor(&state, &self.ctx.tuning.floor));
         findings.extend(nodes.into_iter().chain(deployments).flatten());
         findings.extend(self.diagnose_settings().await);
         findings.extend(self.diagnose_kit(&state).await);
@@ -243,6 +245,33 @@ fn diagnose_rotations(state: &State) -> impl Iterator<Item = Diagnosis> {
     former_keys.into_iter().map(|key| {
         let text = format!("a rotation has not reached the store, so a recovery still needs master key {key}");
         Diagnosis::new("keys", "cluster", text).warning("keep that key; the daemons finish once the store takes writes")
+    })
+}
+
+/// `wanted` is the floor in this daemon's settings.
+fn diagnose_floor(state: &State, wanted: &Floor) -> Option<Diagnosis> {
+    let floor = &state.deletions.floor;
+    if floor.is_empty() && wanted.is_empty() {
+        return None;
+    }
+
+    let finding = |text: String| Diagnosis::new("floor", "cluster", text);
+    let unencrypted = state
+        .deployments
+        .iter()
+        .filter(|(_, deployment)| deployment.key.is_none());
+    let unencrypted = Vec::from_iter(unencrypted.map(|(name, _)| name));
+    Some(if floor != wanted {
+        finding(format!("the floor is ({floor}), but the settings ask for ({wanted})"))
+            .warning("a lower floor waits for the deletion delay, and a first one for the end of an upgrade")
+    } else if floor.requires_encryption && !unencrypted.is_empty() {
+        let names = readable::some_of(&unencrypted, unencrypted.len());
+        finding(format!(
+            "the floor requires encryption, which came too late for {names}"
+        ))
+        .warning("add their sources again under new names")
+    } else {
+        finding(format!("no API key can go below the floor ({floor})"))
     })
 }
 

@@ -25,7 +25,9 @@ impl Deployments {
     ) -> Result<Option<WrappedKey>, RequestError> {
         let ctx = &self.ctx;
         let existing_key = known.and_then(|deployment| deployment.key.clone());
-        let by_default = ctx.tuning.encrypt || was_recovered_encrypted(&ctx.control.state());
+        let state = ctx.control.state();
+        let is_required = ctx.tuning.floor.requires_encryption || state.deletions.floor.requires_encryption;
+        let by_default = ctx.tuning.encrypt || is_required || was_recovered_encrypted(&state);
         if !wanted.unwrap_or(by_default) {
             return Ok(None);
         }

@@ -323,6 +323,7 @@ fn tuning_from(settings: &Settings) -> Tuning {
         },
         encrypt: settings.encrypt,
         deletion_delay_s: settings.deletion_delay_seconds,
+        floor: settings.floor,
         copies: settings.copies.iter().map(copy_target).collect(),
         ..Tuning::default()
     }

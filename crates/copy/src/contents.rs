@@ -141,6 +141,7 @@ impl Contents {
         own.last_epoch = control.last_epoch;
         own.last_restore = control.last_restore;
         own.deletions.delay_s = control.deletions.delay_s;
+        own.deletions.floor = control.deletions.floor;
         own.revoked_keys.clone_from(&control.revoked_keys);
 
         // Retention keeps the last point in time before a change of the filter for as long as that change has an entry in the

@@ -155,6 +155,8 @@ kinds! {
         "the clocks of the source, the agent and the daemon differ";
     Trash = "trash", Warning, Deployment, Trash,
         "a deletion is pending in the trash";
+    FloorLowering = "floor_lowering", Warning, Cluster, InText,
+        "the settings ask for a lower floor of retention or encryption";
     LockExpiring = "lock_expiring", Warning, Cluster, Stores,
         "the object locks of a store are not extended";
     StoreUnsafe = "store_unsafe", Error, Cluster, InText,

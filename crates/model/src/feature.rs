@@ -164,6 +164,7 @@ features! {
         RecordedDecisions: "An undo that has nothing to write records that it has settled its selection.",
         RestoresThroughMongos: "A restore writes through a mongos, and shards the collections there.",
         KeyLifetimes: "An API key can expire, and records its creator.",
+        Floor: "The control state has a least retention and may require encryption.",
     }
 }
 

@@ -62,6 +62,77 @@ impl Retention {
     }
 }
 
+/// The least protection that every deployment has, whatever an API key asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Floor {
+    /// The least length of each period that has one.
+    pub retention: RetentionChange,
+    /// Whether new deployments must be encrypted.
+    pub requires_encryption: bool,
+}
+
+impl Floor {
+    /// Whether it demands nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Floor::default()
+    }
+
+    /// The least length of a period.
+    pub fn least(&self, period: &Period) -> u32 {
+        self.retention.get(period).unwrap_or(0)
+    }
+
+    /// The retention that just meets it.
+    pub fn least_retention(&self) -> Retention {
+        let mut retention = Retention::default();
+        for period in PERIODS {
+            *(period.in_value)(&mut retention) = self.least(period);
+        }
+        retention
+    }
+
+    /// A retention whose periods are at least as long as it demands.
+    pub fn raise(&self, mut retention: Retention) -> Retention {
+        for period in PERIODS {
+            let count = (period.in_value)(&mut retention);
+            *count = self.least(period).max(*count);
+        }
+        retention
+    }
+
+    /// The floor that demands all that either demands.
+    pub fn joined(mut self, other: &Floor) -> Floor {
+        for period in PERIODS {
+            let count = self.retention.get(period).max(other.retention.get(period));
+            self.retention.set(period, count);
+        }
+        self.requires_encryption |= other.requires_encryption;
+        self
+    }
+}
+
+impl std::fmt::Display for Floor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = |period: &Period| {
+            Some(format!(
+                "{} {}{}",
+                period.name,
+                self.retention.get(period)?,
+                period.unit.suffix()
+            ))
+        };
+        let mut demands = Vec::from_iter(PERIODS.iter().filter_map(text));
+        if self.requires_encryption {
+            demands.push("encryption".to_owned());
+        }
+        if demands.is_empty() {
+            f.write_str("none")
+        } else {
+            f.write_str(&demands.join(", "))
+        }
+    }
+}
+
 /// A change to a retention. Periods that are left out stay as they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -8,6 +8,7 @@ use headwater_cluster::alerts::{Directory, Thresholds};
 use headwater_cluster::placement::NodeTimeouts;
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{NodeId, Program};
+use headwater_model::retention::Floor;
 use headwater_model::{StoreUri, limits};
 use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::mongodb::BackingSet;
@@ -66,6 +67,8 @@ pub struct Tuning {
     pub merge: MergeSettings,
     /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
     pub deletion_delay_s: Option<u64>,
+    /// The floor that the leader sets.
+    pub floor: Floor,
     /// The buckets whose object locks are extended.
     pub locked_buckets: Vec<S3Bucket>,
     /// The second copies.
@@ -144,6 +147,7 @@ impl Default for Tuning {
             backing_sets: Vec::new(),
             merge: MergeSettings::default(),
             deletion_delay_s: None,
+            floor: Floor::default(),
             locked_buckets: Vec::new(),
             copies: Vec::new(),
             groom: GroomRules::default(),

@@ -71,6 +71,7 @@ impl SharedSettings {
                 "store.extendLocks",
                 join_sorted(tuning.locked_buckets.iter().map(|bucket| bucket.shown.clone())),
             ),
+            ("policy", tuning.floor.to_string()),
             ("encryption.byDefault", tuning.encrypt.to_string()),
             ("snapshots.interval", seconds(tuning.snapshot_interval_s)),
             (

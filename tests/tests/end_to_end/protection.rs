@@ -1,4 +1,5 @@
 //! Backups outlast deletions by a stolen key.
 
+mod floor;
 mod trash;
 pub mod versioned_buckets;

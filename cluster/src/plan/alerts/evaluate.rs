@@ -184,6 +184,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
     }
 
     found.extend(state.trash.iter().map(|(id, entry)| trash_problem(*id, entry)));
+    found.extend(floor_lowering(state));
     found.extend(state.locks.iter().filter_map(|locks| lock_expiring(locks, now_ms)));
     for (name, copy) in &state.copies {
         found.extend(copy_behind(state, name, copy, thresholds, leader_now_ms));
@@ -512,6 +513,16 @@ fn trash_problem(id: u64, entry: &TrashEntry) -> Problem {
         since_ms: entry.by.as_ref().map(|by| by.at_ms),
         ..Problem::of(AlertKind::Trash, entry.name.to_string(), &text)
     }
+}
+
+fn floor_lowering(state: &State) -> Option<Problem> {
+    let (lower, _) = state.deletions.floor_lowering?;
+    let text = format!(
+        "it will drop from ({}) to ({lower}) once the deletion delay has passed. If that is not intended, correct the section \
+         policy in the settings of every daemon",
+        state.deletions.floor
+    );
+    Some(Problem::of(AlertKind::FloorLowering, "the floor".to_owned(), &text))
 }
 
 fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Problem> {

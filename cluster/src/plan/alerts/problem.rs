@@ -136,6 +136,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::Loss
         | AlertKind::ClocksDiffer
         | AlertKind::Trash
+        | AlertKind::FloorLowering
         | AlertKind::LockExpiring
         | AlertKind::StoreUnsafe
         | AlertKind::CopyBehind
