@@ -35,6 +35,6 @@ export const service = {
 
   keys: () => answerOf(GET("/api/v1/access/keys")),
   createKey: (body: CreateKey) => answerOf(POST("/api/v1/access/keys", { body })),
-  revokeKey: (key: string) => DELETE("/api/v1/access/keys/{key}", { params: { path: { key } } }),
+  revokeKey: (key: string) => answerOf(DELETE("/api/v1/access/keys/{key}", { params: { path: { key } } })),
   auditLog: () => answerOf(GET("/api/v1/access/log")),
 };

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { CreatedKey, KeyRole } from "../../generated/api";
+import type { CreatedKey, KeyRole, Revocation } from "../../generated/api";
 import { service } from "../api/service";
 import { usePoll } from "../state/requests";
 import { caller } from "../state/session";
@@ -10,7 +10,7 @@ import { Field, ListField, Select, TypeToConfirm } from "../ui/fields";
 import { Card, Screen } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Badge, Loaded, Notice } from "../ui/status";
-import { Detailed, Time } from "../ui/text";
+import { Detailed, Time, UserText } from "../ui/text";
 
 const ROLES: Record<KeyRole, string> = {
   viewer: "Viewer: reads status, but no documents",
@@ -20,8 +20,17 @@ const ROLES: Record<KeyRole, string> = {
   agent: "Agent: sends backups",
 };
 
+const LIFETIMES = {
+  "1": "After a day",
+  "30": "After 30 days",
+  "90": "After 90 days",
+  "365": "After a year",
+  never: "Never",
+};
+
 export function KeysPage() {
   const [created, setCreated] = useState<CreatedKey>();
+  const [revocation, setRevocation] = useState<Revocation>();
   return (
     <Screen
       title="API keys"
@@ -41,6 +50,17 @@ export function KeysPage() {
           <Copyable label="Secret" text={created.key} />
         </Card>
       )}
+      {revocation?.running.map(({ id, deployment, to }) => (
+        <Notice key={id} tone="warning">
+          The revoked key has ordered restore {id}, which still sends data of {deployment} to <UserText>{to}</UserText>.
+          Cancel it under Restores.
+        </Notice>
+      ))}
+      {revocation?.unattributed.map(({ id }) => (
+        <Notice key={id} tone="info">
+          Restore {id} still runs, and does not record which key has ordered it.
+        </Notice>
+      ))}
       <Card title="Keys">
         <Loaded from={usePoll(service.keys)}>
           {(keys) => (
@@ -57,7 +77,19 @@ export function KeysPage() {
                 ),
                 Role: (key) => <Badge>{key.role}</Badge>,
                 Deployments: (key) => key.deployments.join(", ") || "all",
-                Created: (key) => <Time of={key.created} />,
+                Created: (key) => (
+                  <Detailed detail={key.created_by ? `by ${key.created_by}` : ""}>
+                    <Time of={key.created} />
+                  </Detailed>
+                ),
+                Expires: (key) =>
+                  key.is_expired ? (
+                    <Badge tone="warning">expired</Badge>
+                  ) : key.expires ? (
+                    <Time of={key.expires} />
+                  ) : (
+                    "never"
+                  ),
               }}
               actions={({ name, role }) => (
                 <DialogButton
@@ -65,7 +97,7 @@ export function KeysPage() {
                   title={`Revoke ${name}`}
                   right="administer"
                   danger
-                  onSubmit={() => service.revokeKey(name)}
+                  onSubmit={() => service.revokeKey(name).then(setRevocation)}
                 >
                   <p>The key stops working at once.{name === caller.value?.name && " You are signed in with it."}</p>
                   <Notice tone="warning">{role === "agent" && "Agents that use this key will stop backing up."}</Notice>
@@ -82,12 +114,21 @@ export function KeysPage() {
 
 function CreateButton({ onCreated }: { onCreated: (key: CreatedKey) => void }) {
   const [role, setRole] = useState<KeyRole>("viewer");
+  const [days, setDays] = useState<keyof typeof LIFETIMES>("never");
   const create = (values: FormValues) =>
-    service.createKey({ name: values.text("name"), role, deployments: values.list("deployments") }).then(onCreated);
+    service
+      .createKey({
+        name: values.text("name"),
+        role,
+        deployments: values.list("deployments"),
+        lifetime_seconds: days === "never" ? undefined : Number(days) * 86_400,
+      })
+      .then(onCreated);
   return (
     <DialogButton label="Create key" right="administer" primary onSubmit={create}>
       <Field label="Name" name="name" required />
       <Select label="Role" options={ROLES} value={role} onValue={setRole} />
+      <Select label="Expires" options={LIFETIMES} value={days} onValue={setDays} />
       {role !== "admin" && (
         <ListField
           label="Deployments"

@@ -1,4 +1,4 @@
-import type { RestorePlanView } from "../../generated/api";
+import type { PlannedNamespace, RestorePlanView } from "../../generated/api";
 import { behindText, counted, formatBytes, formatCount, formatSpan } from "../model/format";
 import { positionText } from "../model/instant";
 import { Facts } from "../ui/layout";
@@ -56,6 +56,7 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           Drops: list(plan.dropped),
           "Leaves out": list([...(plan.lost ?? []), ...(plan.left_out ?? [])]),
           Remarks: list(plan.notes),
+          "Afterwards, in mongosh": list(plan.sharding_commands ?? []),
           "Not checked": list(plan.unchecked),
         }}
       />
@@ -69,6 +70,9 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           "Name at the target": (row) => <UserText>{row.to}</UserText>,
           Documents: (row) => (row.is_estimate ? "about " : "") + formatCount(row.documents),
           Size: (row) => formatBytes(row.bytes),
+          ...(plan.namespaces.some((row) => row.shard_key) && {
+            "Shard key": (row: PlannedNamespace) => <UserText>{row.shard_key ?? ""}</UserText>,
+          }),
         }}
       />
       {plan.namespaces_left_out > 0 && (
