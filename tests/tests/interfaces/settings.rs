@@ -7,7 +7,7 @@ use headwater_config::{Settings, Sources, file};
 use headwater_tests::released::List;
 
 /// A value of each type, the most general type first. A setting has the first type whose value it accepts.
-const KINDS: [(&str, &str); 17] = [
+const KINDS: [(&str, &str); 19] = [
     ("a text", "some text"),
     ("a header", "Authorization: Bearer token"),
     ("a name", "name"),
@@ -25,6 +25,8 @@ const KINDS: [(&str, &str); 17] = [
     ("a percentage", "50%"),
     ("a list of copies", "[{name: vault, uri: s3://vault/prod}]"),
     ("a number", "2000000"),
+    ("a number of periods", "7"),
+    ("required or optional", "required"),
 ];
 /// The smallest and the largest accepted value are chosen from these.
 const TIMES: [&str; 14] = [
