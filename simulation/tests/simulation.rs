@@ -538,5 +538,11 @@ fn the_same_seed_prints_the_same_trace_byte_for_byte() {
         assert!(output.stdout.len() > 10_000);
         output.stdout
     };
-    assert!(trace() == trace(), "two runs of one seed differ");
+
+    let (first, second) = std::thread::scope(|scope| {
+        let first = scope.spawn(trace);
+        let second = trace();
+        (first.join().unwrap(), second)
+    });
+    assert!(first == second, "two runs of one seed differ");
 }
