@@ -97,9 +97,10 @@ fn run_quick() -> Result<()> {
     side_by_side(demo::prepare, || tools::program("cargo-nextest").map(drop))?;
     let tests = nextest(&[&QUICK_TARGETS[..], &["--profile=quick"]].concat())?;
     let tests = demo::compiling_alike(tests).with("PROPTEST_RNG_SEED", PROPERTY_SEED);
+    tests.run()?;
 
-    // The demo mostly waits for its servers, so it runs while the tests are compiled.
-    side_by_side(|| tests.run(), demo::play)?;
+    // The demo runs alone. Beside a compiler its `updateMany` can take minutes, and then looks like ordinary traffic.
+    demo::play()?;
     eprintln!(
         "Skipped: the tests with servers. `--tier first` runs the main ones, and `cargo xtask verify` the whole gate."
     );
