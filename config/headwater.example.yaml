@@ -51,6 +51,9 @@ policy:
     yearly: ""                        # least years to keep yearly snapshots; empty for no floor
     window: ""                        # least hours of the point-in-time window; empty for no floor
 
+audit:
+  keep: 13                            # months that the store and its copies keep the audit log, the same for all nodes
+
 snapshots:
   interval: 6h                        # default interval between snapshots
   windowImageEntries: 2000000         # oplog entries after which an image is kept for faster restores within the window; 0 keeps none

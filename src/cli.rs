@@ -5,6 +5,7 @@ mod advice;
 mod agent;
 mod alerts;
 mod apply;
+mod audit_log;
 mod build_indexes;
 mod cluster;
 mod complete;
@@ -351,7 +352,13 @@ fn run(cli: Cli) -> Outcome {
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),
         Command::Store(store) => on_runtime(store.run(global)),
         Command::Cluster(cluster) => with_daemon(global, cluster, cluster::Cluster::run),
-        Command::Access(access) => with_daemon(global, access, access::Access::run),
+        Command::Access(access) => {
+            let store = match &access {
+                access::Access::Log(log) => log.store(),
+                _ => None,
+            };
+            with_daemon_or_store(global, store, access, access::Access::run)
+        }
         Command::Restores(restores) => with_daemon(global, restores, restores::Restores::run),
     }
 }

@@ -35,7 +35,11 @@ pub fn start(format: LogFormat, quiet: bool) {
     let requested = std::env::var("HEADWATER_LOG").unwrap_or_default();
     let filter = match written::value(&requested) {
         "" => EnvFilter::new(default),
-        requested => EnvFilter::try_new(expand_former_crates(requested)).unwrap_or_else(|_| EnvFilter::new(default)),
+        requested => {
+            // Some audit entries exist only in this log, so no filter may hide them.
+            let directives = format!("{},audit=info", expand_former_crates(requested).trim_end_matches(','));
+            EnvFilter::try_new(directives).unwrap_or_else(|_| EnvFilter::new(default))
+        }
     };
 
     let log = tracing_subscriber::fmt()

@@ -2,6 +2,7 @@
 //! submits the commands.
 
 mod alert_monitor;
+mod audit_writer;
 mod catalog_writer;
 mod checkpoint_coordinator;
 mod copier;

@@ -5,6 +5,7 @@
 
 mod alerts;
 mod audit;
+mod audit_buffer;
 mod balancer;
 pub(crate) mod catalog;
 mod checkpoints;
@@ -286,7 +287,16 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             deployment,
             restore,
             outcome,
-        } => audit::end(state, *token, deployment.as_ref(), *restore, outcome),
+            details,
+        } => audit::end(
+            state,
+            *token,
+            deployment.as_ref(),
+            *restore,
+            outcome,
+            details.as_deref(),
+        ),
+        Command::ConfirmAudit { through, object } => audit_buffer::confirm(state, *through, object),
         Command::ResumeCheckpoint { name, id, attempt } => checkpoints::resume(state, name, id, *attempt),
         Command::SetStopBalancer { name, stop } => balancer::set(state, name, *stop),
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),

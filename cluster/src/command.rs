@@ -9,6 +9,7 @@ mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::audit::{AuditDetails, AuditLink};
 use headwater_model::{
     ClockStep, DeploymentName, Epoch, Incarnation, NamespaceFilter, Optime, Phase, ReplicaSetId, SnapshotId, Ts,
     WrappedKey,
@@ -506,6 +507,9 @@ pub enum Command {
         restore: Option<u64>,
         /// The outcome, for people.
         outcome: String,
+        /// The details, if the action has added to them. Since level 6.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        details: Option<Box<AuditDetails>>,
     },
     /// Ends the pause before the next attempt at a checkpoint.
     ResumeCheckpoint {
@@ -693,4 +697,6 @@ pub enum Command {
     FinishRotation { directory: DeploymentName, revision: u64 },
     /// Adds a piece of the rules of a restore, or one that its next cursor will name.
     SaveTextPiece { id: u64, epoch: Epoch, piece: TextPiece },
+    /// Records that the store has the audit records up to a position of the buffer, the last of them in this object.
+    ConfirmAudit { through: u64, object: AuditLink },
 }

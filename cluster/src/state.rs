@@ -13,7 +13,7 @@ use crate::codec::format_1::shapes;
 use crate::codec::{Shape, Stored};
 use crate::persistent_map::PersistentMap;
 use crate::records::alerts::Alert;
-use crate::records::audit::AuditEntry;
+use crate::records::audit::{AuditBuffer, AuditEntry};
 use crate::records::checkpoints::Checkpoints;
 use crate::records::copies::StoreCopy;
 use crate::records::deployments::Deployment;
@@ -118,6 +118,9 @@ pub struct State {
     /// store yet. Since level 6.
     #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
     pub pending_rotations: PersistentMap<DeploymentName, BTreeSet<MasterKeyId>>,
+    /// The audit entries that the store lacks. Since level 6.
+    #[serde(default, skip_serializing_if = "AuditBuffer::is_unused")]
+    pub audit_buffer: AuditBuffer,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

@@ -332,6 +332,11 @@ pub const POLICY_ENCRYPTION: Key = Key {
     path: "policy.encryption",
     meaning: "required or optional: whether an API key may add a deployment without encryption",
 };
+/// How long the audit log is kept.
+pub const AUDIT_KEEP: Key = Key {
+    path: "audit.keep",
+    meaning: "months that the store and its copies keep the audit log, the same for all nodes",
+};
 /// The service that notices when Headwater falls silent.
 pub const ALERTS_HEARTBEAT: Key = Key {
     path: "alerts.heartbeat",
@@ -344,7 +349,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 59] = [
+pub const KEYS: [Key; 60] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -375,6 +380,7 @@ pub const KEYS: [Key; 59] = [
     POLICY_RETENTION[3],
     POLICY_RETENTION[4],
     POLICY_RETENTION[5],
+    AUDIT_KEEP,
     SNAPSHOTS_INTERVAL,
     SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
     SNAPSHOTS_WINDOW_IMAGE_BUDGET,

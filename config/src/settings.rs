@@ -13,7 +13,7 @@ use crate::copies::{CopySettings, copies};
 use crate::file::{self, FileValue};
 use crate::keys::{self, Key};
 use crate::paths;
-use crate::quantity::{bytes, duration_text, milliseconds};
+use crate::quantity::{bytes, duration_text, milliseconds, months};
 
 /// A settings file with every key, what it means, and its default.
 pub const EXAMPLE: &str = include_str!("../headwater.example.yaml");
@@ -68,6 +68,8 @@ pub struct Settings {
     pub encrypt: bool,
     /// The least protection of every deployment.
     pub floor: Floor,
+    /// Months that the store and its copies keep the audit log.
+    pub audit_kept_months: u32,
     /// Seconds between snapshots of a deployment without a setting of its own.
     pub snapshot_interval_seconds: u64,
     /// Oplog entries between two window images; 0 for none.
@@ -232,6 +234,7 @@ impl Settings {
             master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             floor: floor(&lookup)?,
+            audit_kept_months: lookup.get(keys::AUDIT_KEEP, limits::AUDIT_KEPT_MONTHS, audit_months)?,
             snapshot_interval_seconds: lookup.get(
                 keys::SNAPSHOTS_INTERVAL,
                 DEFAULT_SNAPSHOT_INTERVAL_SECONDS,
@@ -324,6 +327,13 @@ fn floor(lookup: &Lookup<'_>) -> Result<Floor, SettingsError> {
         retention,
         requires_encryption,
     })
+}
+
+fn audit_months(text: &str) -> Result<u32, String> {
+    match months(text)? {
+        count @ 1..=1200 => Ok(count),
+        _ => Err("it must be 1 to 1200 months".to_owned()),
+    }
 }
 
 fn read_rate(lookup: &Lookup<'_>) -> Result<Option<u64>, SettingsError> {

@@ -8,10 +8,11 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::errln;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView, Revocation, RunningRestore};
+use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, Revocation, RunningRestore};
 use headwater_protocol::admin::RestoreView;
 use serde_json::json;
 
+use crate::cli::audit_log::AuditLog;
 use crate::cli::follower::whole_seconds;
 use crate::cli::past::printable;
 use crate::cli::{complete, preview, typed};
@@ -27,7 +28,7 @@ use crate::output::{Format, counted, table};
   headwater access create agents --agent --all-deployments --to agent.key
   headwater access list
   headwater access revoke alice
-  headwater access log --output json\n")]
+  headwater access log --since 2027-01-01 --output json\n")]
 pub enum Access {
     /// Create an API key and print it; it is shown only once
     #[command(group(ArgGroup::new("kind").required(true).args(["role", "agent"])))]
@@ -59,8 +60,8 @@ pub enum Access {
     },
     /// List API keys, without their secrets
     List,
-    /// Show the audit log of changes and restores, newest first
-    Log,
+    /// Show the audit log of changes, restores and reads, newest first
+    Log(AuditLog),
     /// Revoke an API key immediately
     #[command(before_help = "Examples:\n  headwater access revoke alice --dry-run\n  headwater access revoke alice\n")]
     Revoke {
@@ -87,6 +88,8 @@ pub enum Role {
     Restorer,
     /// All permissions
     Admin,
+    /// Read status, keys and the audit log, but no documents
+    Auditor,
 }
 
 impl Role {
@@ -96,6 +99,7 @@ impl Role {
             Role::Operator => KeyRole::Operator,
             Role::Restorer => KeyRole::Restorer,
             Role::Admin => KeyRole::Admin,
+            Role::Auditor => KeyRole::Auditor,
         }
     }
 }
@@ -142,10 +146,7 @@ impl Access {
                 let views: Vec<KeyView> = client.get("/api/v1/access/keys").await?;
                 format.print(&views, |views| list(views))
             }
-            Access::Log => {
-                let entries: Vec<AuditView> = client.get("/api/v1/access/log").await?;
-                format.print_with_user_text(&entries, |entries| log(entries))
-            }
+            Access::Log(log) => log.run(client, format).await,
             Access::Revoke {
                 name, dry_run: true, ..
             } => {
@@ -232,28 +233,6 @@ fn list(views: &[KeyView]) -> String {
         &["name", "role", "deployments", "key", "created", "by", "expires"],
         rows,
         "There are no keys.",
-    )
-}
-
-fn log(entries: &[AuditView]) -> String {
-    let row = |entry: &AuditView| {
-        let deployment = entry
-            .deployment
-            .as_ref()
-            .map_or_else(|| "-".to_owned(), ToString::to_string);
-        vec![
-            entry.at.clone(),
-            entry.caller.clone(),
-            entry.what.clone(),
-            deployment,
-            entry.outcome.clone().unwrap_or_else(|| "not known".to_owned()),
-        ]
-    };
-    let rows = entries.iter().map(row).collect();
-    table(
-        &["at", "who", "what", "deployment", "outcome"],
-        rows,
-        "The audit log is empty.",
     )
 }
 

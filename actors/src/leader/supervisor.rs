@@ -8,6 +8,7 @@ use headwater_host::Lane;
 use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::leader::alert_monitor::AlertMonitor;
+use crate::leader::audit_writer::AuditWriter;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
@@ -48,6 +49,7 @@ impl Supervised for LeaderSupervisor {
             // These read every deployment or the whole trash, which would delay pings.
             slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), node.peers.clone(), survey)),
             slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
+            slot.supervise_timer::<AuditWriter>(Lane::Data(1), ctx.clone()),
             slot.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
             slot.supervise_timer::<RotationKeeper>(Lane::Data(1), ctx.clone()),
         ];

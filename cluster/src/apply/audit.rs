@@ -1,7 +1,9 @@
 //! The audit log: entries are made before the action, and get their outcome afterwards.
 
+use headwater_model::audit::AuditDetails;
 use headwater_model::{DeploymentName, Feature, eviction, limits};
 
+use super::audit_buffer;
 use crate::command::{Command, FollowCommand};
 use crate::records::audit::AuditEntry;
 use crate::records::levels::Level;
@@ -29,6 +31,7 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     };
     state.last_audit += 1;
     state.audit.insert(state.last_audit, entry);
+    audit_buffer::add(state, state.last_audit);
 
     forget_oldest(state);
     Ok(Response::Done)
@@ -71,6 +74,7 @@ pub(crate) fn end(
     deployment: Option<&DeploymentName>,
     restore: Option<u64>,
     outcome: &str,
+    details: Option<&AuditDetails>,
 ) -> Answer {
     // A small restore may have ended before its begin is reported.
     let final_outcome = restore.and_then(|id| {
@@ -78,7 +82,7 @@ pub(crate) fn end(
         restore_outcome(id, restore.state, restore.error.as_deref())
     });
 
-    let Some(entry) = find(state, token) else {
+    let Some((number, entry)) = find(state, token) else {
         return Err(Response::refused(
             RejectionKind::NotFound,
             "there is no such audit entry",
@@ -90,7 +94,9 @@ pub(crate) fn end(
         entry.outcome = Some(shorten(outcome, limits::AUDIT_TEXT_MAX_BYTES));
         entry.deployment = deployment.cloned().or(entry.deployment.take());
         entry.restore = restore;
+        entry.details = details.cloned().map(Box::new).or(entry.details.take());
         let ended = entry.clone();
+        audit_buffer::add(state, number);
 
         if state.has(Feature::SeparateReadAudit) && state.audit.values().any(|other| ended.repeats(other)) {
             state.audit.retain(|_, entry| entry.token != token);
@@ -115,9 +121,12 @@ pub(crate) fn after_command(state: &mut State, command: &Command) {
         return;
     };
 
-    let begun = newest(state, |entry| entry.restore == Some(*id));
-    if let Some(entry) = begun {
-        entry.outcome = Some(shorten(&outcome, limits::AUDIT_TEXT_MAX_BYTES));
+    let outcome = Some(shorten(&outcome, limits::AUDIT_TEXT_MAX_BYTES));
+    if let Some((number, entry)) = newest(state, |entry| entry.restore == Some(*id))
+        && entry.outcome != outcome
+    {
+        entry.outcome = outcome;
+        audit_buffer::add(state, number);
     }
 }
 
@@ -130,12 +139,12 @@ fn restore_outcome(id: u64, state: RestoreState, error: Option<&str>) -> Option<
     }
 }
 
-fn find(state: &mut State, token: u64) -> Option<&mut AuditEntry> {
+fn find(state: &mut State, token: u64) -> Option<(u64, &mut AuditEntry)> {
     newest(state, |entry| entry.token == token)
 }
 
 /// Searches from the newest entry, because nearly always the last one is wanted.
-fn newest(state: &mut State, is_wanted: impl Fn(&AuditEntry) -> bool) -> Option<&mut AuditEntry> {
+fn newest(state: &mut State, is_wanted: impl Fn(&AuditEntry) -> bool) -> Option<(u64, &mut AuditEntry)> {
     let (&number, _) = state.audit.iter().rfind(|(_, entry)| is_wanted(entry))?;
-    state.audit.get_mut(&number)
+    Some((number, state.audit.get_mut(&number)?))
 }

@@ -1,6 +1,6 @@
 //! The feature that each command needs.
 
-use headwater_model::Feature;
+use headwater_model::{Feature, KeyRole};
 
 use super::Command;
 use super::trash::TrashCommand;
@@ -39,6 +39,9 @@ impl Command {
             Command::SetExpiryTime { .. } => Feature::ExpiryTime,
             Command::PlaceHold { hold, .. } if hold.extent.is_some() => Feature::LossExtents,
             Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
+            Command::BeginAudit { entry } if entry.peer.is_some() || entry.details.is_some() => Feature::StoredAudit,
+            Command::EndAudit { details: Some(_), .. } | Command::ConfirmAudit { .. } => Feature::StoredAudit,
+            Command::AddKey { key, .. } if key.role == KeyRole::Auditor => Feature::StoredAudit,
             Command::AddKey { key, .. } if key.expires_ms.is_some() || key.created_by.is_some() => {
                 Feature::KeyLifetimes
             }

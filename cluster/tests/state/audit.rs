@@ -1,5 +1,6 @@
 //! The audit log.
 
+use headwater_cluster::audit::AuditRecord;
 use headwater_cluster::{Command, Level, RejectionKind, RestoreState, State, apply};
 use headwater_model::limits;
 
@@ -124,4 +125,73 @@ fn from_level_3_on_a_flood_displaces_a_limited_part_of_other_keys_entries() {
         let others = state.audit.values().filter(|entry| entry.key == "other");
         assert_eq!((others.count(), state.audit.len()), (left, all), "{level:?} {flood}");
     }
+}
+
+/// The token and the outcome of each buffered entry.
+fn buffered(state: &State) -> Vec<(u64, Option<&str>)> {
+    let entries = state.audit_buffer.records.values().filter_map(|record| match record {
+        AuditRecord::Entry { entry, .. } => Some((entry.token, entry.outcome.as_deref())),
+        AuditRecord::Gap(_) => None,
+    });
+    entries.collect()
+}
+
+#[test]
+fn every_change_of_an_entry_waits_for_the_store_until_it_is_confirmed() {
+    let mut state = full();
+    assert!(state.audit_buffer.is_unused());
+    state.level = Level::SIXTH;
+    done(&mut state, &begin_audit(7));
+    assert_eq!(buffered(&state), [(77, None), (7, None)]);
+
+    // The outcome arrives while the beginning is being written.
+    let written = state.audit_buffer.last;
+    done(&mut state, &end_audit(7, Some(1)));
+    done(&mut state, &confirm_audit(written));
+    assert_eq!(buffered(&state), [(7, Some("restore 1 begun"))]);
+
+    let written = state.audit_buffer.last;
+    done(&mut state, &confirm_audit(written));
+    done(&mut state, &progress(1, RestoreState::Finished));
+    assert_eq!(buffered(&state), [(7, Some("restore 1 finished"))]);
+
+    done(&mut state, &confirm_audit(1));
+    assert_eq!(state.audit_buffer.stored.unwrap().name.number, written);
+}
+
+#[test]
+fn a_full_buffer_counts_what_it_loses_and_spares_the_entries_of_quiet_keys() {
+    let mut state = State {
+        level: Level::SIXTH,
+        ..State::default()
+    };
+    let mut quiet = begin_audit(0);
+    if let Command::BeginAudit { entry } = &mut quiet {
+        entry.key = "quiet".to_owned();
+    }
+    done(&mut state, &quiet);
+
+    // The buffer is filled directly, since thousands of commands would take seconds.
+    let flood = limits::AUDIT_BUFFERED_MAX as u64 + 10;
+    for token in 1..=flood {
+        match begin_audit(token) {
+            Command::BeginAudit { entry } if token < flood - 20 => {
+                let buffer = &mut state.audit_buffer;
+                let entry = Box::new(entry);
+                buffer.last += 1;
+                buffer
+                    .records
+                    .insert(buffer.last, AuditRecord::Entry { number: token, entry });
+            }
+            command => done(&mut state, &command),
+        }
+    }
+
+    let lost = state.audit_buffer.records.values().map(|record| match record {
+        AuditRecord::Gap(gap) => gap.entries,
+        AuditRecord::Entry { .. } => 0,
+    });
+    assert_eq!(state.audit_buffer.records.len(), limits::AUDIT_BUFFERED_MAX);
+    assert_eq!(lost.sum::<u64>() + buffered(&state).len() as u64, flood + 1);
+    assert_eq!(buffered(&state)[0], (0, None));
 }

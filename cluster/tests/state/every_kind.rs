@@ -264,6 +264,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             from_ms: Some(3),
             to_ms: 5,
         },
+        confirm_audit(1),
         Command::FinishRotation {
             directory: deployment(),
             revision: 2,
@@ -368,10 +369,11 @@ fn name(command: &Command) -> &'static str {
         Command::RecordDrill { .. } => NAMES[81],
         Command::FinishRotation { .. } => NAMES[82],
         Command::SaveTextPiece { .. } => NAMES[83],
+        Command::ConfirmAudit { .. } => NAMES[84],
     }
 }
 
-pub const NAMES: [&str; 84] = [
+pub const NAMES: [&str; 85] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -456,4 +458,5 @@ pub const NAMES: [&str; 84] = [
     "RecordDrill",
     "FinishRotation",
     "SaveTextPiece",
+    "ConfirmAudit",
 ];

@@ -13,8 +13,9 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 28] = [
+const SINCE_0_2_0: [&str; 29] = [
     "AlertReached",
+    "ConfirmAudit",
     "Copy",
     "PublishRepair",
     "ExpectPurges",

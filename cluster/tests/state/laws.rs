@@ -66,7 +66,8 @@ fn every_kind_of_command_succeeds_somewhere_and_is_refused_somewhere() {
             };
         }
     }
-    let add_key_only: BTreeSet<&str> = BTreeSet::from(["AddKey", "BeginAlert", "BeginAudit", "RecordLocks"]);
+    let add_key_only: BTreeSet<&str> =
+        BTreeSet::from(["AddKey", "BeginAlert", "BeginAudit", "ConfirmAudit", "RecordLocks"]);
     assert_eq!(
         &BTreeSet::from(NAMES) - &refused,
         add_key_only,

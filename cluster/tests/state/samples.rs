@@ -9,6 +9,7 @@ use headwater_cluster::retention::Retention;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, GroomReport, ImageRef, Key, NodeId, Response, RestoreState, State, apply};
 use headwater_model::ability::{Ability, Inability};
+use headwater_model::audit::{AuditLink, AuditObjectName};
 use headwater_model::{
     DataKeyId, DeploymentName, Epoch, Incarnation, KeyRole, MasterKeyId, Optime, Phase, ReplicaSetId, SnapshotId, Ts,
     WrappedKey,
@@ -68,6 +69,8 @@ pub fn begin_audit(token: u64) -> Command {
             deployment: Some(deployment()),
             restore: None,
             outcome: None,
+            peer: None,
+            details: None,
         },
     }
 }
@@ -78,7 +81,21 @@ pub fn end_audit(token: u64, restore: Option<u64>) -> Command {
         deployment: None,
         restore,
         outcome: "restore 1 begun".to_owned(),
+        details: None,
     }
+}
+
+pub fn confirm_audit(through: u64) -> Command {
+    let object = AuditLink {
+        name: AuditObjectName {
+            recoveries: 0,
+            number: through,
+        },
+        hash: "ab".repeat(32),
+        newest_ms: 1,
+        expires_ms: 2,
+    };
+    Command::ConfirmAudit { through, object }
 }
 
 /// `id` is two hexadecimal digits.

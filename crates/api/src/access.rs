@@ -12,6 +12,9 @@ use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use parking_lot::Mutex;
+
+use crate::audit::rejected_keys::RejectedKeys;
 
 /// Ten years. A key that must last longer needs no expiry.
 const LIFETIME_MAX_S: u64 = 3653 * 86_400;
@@ -46,9 +49,15 @@ impl Principal {
 /// API keys, and the audit log.
 pub struct Access {
     pub(crate) ctx: NodeContext,
+    pub(crate) rejected_keys: Mutex<RejectedKeys>,
 }
 
 impl Access {
+    pub(crate) fn new(ctx: NodeContext) -> Access {
+        let rejected_keys = Mutex::default();
+        Access { ctx, rejected_keys }
+    }
+
     /// The caller with this key; `None` if the key is not known, or has expired.
     pub fn bearer(&self, key: &str) -> Option<Principal> {
         let state = self.ctx.control.state();
@@ -147,7 +156,8 @@ impl Access {
 }
 
 /// An agent's key can fetch the connection strings of its deployments, so it must name them or ask for all. An
-/// administrator can create keys for any deployment, so limiting its own key would protect nothing.
+/// administrator can create keys for any deployment, so limiting its own key would protect nothing. The audit log is
+/// not divided by deployment.
 fn check(request: &CreateKey) -> Result<(), RequestError> {
     let is_unfit = |seconds: u64| !(1..=LIFETIME_MAX_S).contains(&seconds);
     let message = match (request.role, request.deployments.is_empty()) {
@@ -157,12 +167,13 @@ fn check(request: &CreateKey) -> Result<(), RequestError> {
             "an agent key must list the deployments that it may back up, or have all_deployments"
         }
         (KeyRole::Admin, false) => "an admin key cannot be limited to deployments",
+        (KeyRole::Auditor, false) => "an auditor key cannot be limited to deployments",
         _ => return Ok(()),
     };
     Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
-fn hash(key: &str) -> String {
+pub(crate) fn hash(key: &str) -> String {
     blake3::hash(key.as_bytes()).to_hex().to_string()
 }
 
@@ -220,7 +231,7 @@ mod tests {
             assert_eq!(check(&request(role, &[])).is_ok(), role != KeyRole::Agent, "{role}");
             assert_eq!(
                 check(&request(role, &["shop"])).is_ok(),
-                role != KeyRole::Admin,
+                !matches!(role, KeyRole::Admin | KeyRole::Auditor),
                 "{role}"
             );
         }

@@ -143,7 +143,7 @@ impl Api {
             peers: peers.clone(),
             own,
         });
-        let access = Arc::new(Access { ctx: ctx.clone() });
+        let access = Arc::new(Access::new(ctx.clone()));
         let present = Arc::new(Presence {
             ctx: ctx.clone(),
             router: router.clone(),

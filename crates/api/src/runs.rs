@@ -6,16 +6,16 @@ use headwater_model::{DeploymentName, limits};
 use headwater_past::runs::Run;
 use headwater_protocol::error::RequestError;
 
-use crate::access::{Access, Principal};
-use crate::audit::{AuditOutcome, AuditTicket};
+use crate::access::Access;
+use crate::audit::{Action, AuditOutcome, AuditTicket};
 use crate::past::Past;
 
 /// Who asks for a run, and the log that records it.
 pub struct Author {
     /// The audit log.
     pub access: Arc<Access>,
-    /// The caller.
-    pub caller: Principal,
+    /// The request that asks for the run.
+    pub request: Action,
     /// Gets the outcome of the run, for the entry of the request that began it.
     pub outcome: Arc<OnceLock<String>>,
 }
@@ -41,10 +41,13 @@ impl Author {
         view: V,
         summary: fn(&V) -> String,
     ) -> Result<Running<V>, RequestError> {
-        let what = format!("{what} run {}", run.id);
-        let path = run.path();
-        let begun = self.access.begin_audit(&self.caller, &what, &path, Some(name.clone()));
-        let ticket = begun.await?;
+        let action = Action {
+            what: format!("{what} run {}", run.id),
+            path: run.path(),
+            deployment: Some(name.clone()),
+            ..self.request
+        };
+        let ticket = self.access.begin_audit(action).await?;
         Ok(Running {
             view,
             is_finished: false,

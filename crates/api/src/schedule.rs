@@ -291,7 +291,7 @@ pub(crate) fn add_keep_reasons(view: &mut SnapshotView, plan: Option<&RetentionP
         .collect();
 }
 
-fn reference_text(reference: &ReferenceTime) -> (String, String) {
+pub(crate) fn reference_text(reference: &ReferenceTime) -> (String, String) {
     let sign = if reference.offset_minutes < 0 { '-' } else { '+' };
     let offset = reference.offset_minutes.unsigned_abs();
     let zone = reference.zone.clone();

@@ -324,6 +324,7 @@ fn tuning_from(settings: &Settings) -> Tuning {
         encrypt: settings.encrypt,
         deletion_delay_s: settings.deletion_delay_seconds,
         floor: settings.floor,
+        audit_kept_months: settings.audit_kept_months,
         copies: settings.copies.iter().map(copy_target).collect(),
         ..Tuning::default()
     }

@@ -13,6 +13,7 @@
 //! snapshot, or scrubs and grooms. At most one job runs, across many rounds. It is no task of its own, but a future that the
 //! actor polls during each round and during the pause after it. `queue.rs` chooses the next one.
 
+mod audit_log;
 mod blocks;
 mod catalog;
 mod checks;

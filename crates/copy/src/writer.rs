@@ -25,6 +25,7 @@ use headwater_store::objects::{StoreError, log_failed_cleanup};
 use headwater_store::sealed::record;
 use tokio::time::Instant;
 
+use super::audit_log::CopiedLog;
 use super::catalog::CopyCatalog;
 use super::checks::{self, AskedCheck};
 use super::claim::claim;
@@ -101,6 +102,7 @@ pub struct Writer {
     /// What the requests to the copy have shown.
     health: Arc<StoreHealth>,
     deletions: Deletions,
+    audit_log: CopiedLog,
 }
 
 /// Takes an epoch that nobody has had. Only the leader gets one.
@@ -151,6 +153,7 @@ impl Writer {
             keys: BTreeMap::new(),
             health,
             deletions: Deletions::default(),
+            audit_log: CopiedLog::default(),
         })
     }
 
@@ -218,6 +221,12 @@ impl Writer {
             .deletions
             .turn(catalog.objects.as_ref(), &mut catalog.contents.state);
         log_failed_cleanup("what a copy no longer needs", deleted.await);
+
+        // The backups of this copy go on without its audit log. A failure of the whole store has already ended the round.
+        if let Err(error) = self.audit_log.turn(&self.ctx, catalog.objects.as_ref()).await {
+            tracing::warn!(copy = self.target.name, %error, "cannot copy the audit log; trying again");
+        }
+
         if may_start_job {
             self.next_job(&first).await
         } else {

@@ -165,6 +165,7 @@ features! {
         RestoresThroughMongos: "A restore writes through a mongos, and shards the collections there.",
         KeyLifetimes: "An API key can expire, and records its creator.",
         Floor: "The control state has a least retention and may require encryption.",
+        StoredAudit: "Audit entries have details and an address, the store keeps them, and the role `auditor` reads them.",
     }
 }
 

@@ -21,16 +21,19 @@ pub enum KeyRole {
     Restorer,
     /// Does everything but the work of an agent.
     Admin,
+    /// Reads the state of everything, the list of keys and the audit log, but no document.
+    Auditor,
 }
 
 impl KeyRole {
     /// All of them.
-    pub const ALL: [KeyRole; 5] = [
+    pub const ALL: [KeyRole; 6] = [
         KeyRole::Agent,
         KeyRole::Viewer,
         KeyRole::Operator,
         KeyRole::Restorer,
         KeyRole::Admin,
+        KeyRole::Auditor,
     ];
 
     /// The name of the role.
@@ -41,6 +44,7 @@ impl KeyRole {
             KeyRole::Operator => "operator",
             KeyRole::Restorer => "restorer",
             KeyRole::Admin => "admin",
+            KeyRole::Auditor => "auditor",
         }
     }
 }

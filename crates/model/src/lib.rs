@@ -6,6 +6,7 @@
 pub mod ability;
 pub mod address;
 pub mod alert_kind;
+pub mod audit;
 pub mod backup_state;
 pub mod clock_step;
 pub mod driver_error;

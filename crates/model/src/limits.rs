@@ -651,7 +651,7 @@ pub const NAMESPACE_MAX_BYTES: usize = 255;
 /// The longest id, kind and subject of an alert together.
 pub const ALERT_ID_MAX_BYTES: usize = 1024;
 
-/// Actions that the audit log keeps.
+/// Actions that the control state keeps of the audit log.
 pub const AUDIT_KEPT: usize = 1000;
 /// Reads of the past that it keeps beside them, so that no read displaces another kind of action.
 pub const AUDIT_READS_KEPT: usize = 1000;
@@ -661,6 +661,14 @@ pub const AUDIT_REFUSALS_KEPT: usize = AUDIT_KEPT / 10;
 pub const AUDIT_REPEAT_MS: u64 = 3_600_000;
 /// The longest text of an action.
 pub const AUDIT_TEXT_MAX_BYTES: usize = 256;
+/// The names of collections in one entry: about a hundred usual ones. Further ones are only counted.
+pub const AUDIT_COLLECTIONS_MAX_BYTES: usize = 2048;
+/// The settings in one entry. No request has more.
+pub const AUDIT_SETTINGS_MAX: usize = 16;
+/// Entries that wait in the control state for the store. All recent ones fit twice, since they enter at once after an upgrade.
+pub const AUDIT_BUFFERED_MAX: usize = 2 * (AUDIT_KEPT + AUDIT_READS_KEPT);
+/// Months that the store keeps the audit log by default: a yearly audit finds the whole year before it.
+pub const AUDIT_KEPT_MONTHS: u32 = 13;
 
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 64;

@@ -10,6 +10,7 @@
 //! - [`read_damage`] takes the damage that readers meet to the checks.
 //! - [`work`] and [`error`]: how work proceeds in steps, and what a failure means for it.
 
+pub mod audit_log;
 pub mod channels;
 pub mod context;
 pub mod copies;

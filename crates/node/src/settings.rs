@@ -69,6 +69,8 @@ pub struct Tuning {
     pub deletion_delay_s: Option<u64>,
     /// The floor that the leader sets.
     pub floor: Floor,
+    /// Months that the store and its copies keep the audit log.
+    pub audit_kept_months: u32,
     /// The buckets whose object locks are extended.
     pub locked_buckets: Vec<S3Bucket>,
     /// The second copies.
@@ -148,6 +150,7 @@ impl Default for Tuning {
             merge: MergeSettings::default(),
             deletion_delay_s: None,
             floor: Floor::default(),
+            audit_kept_months: limits::AUDIT_KEPT_MONTHS,
             locked_buckets: Vec::new(),
             copies: Vec::new(),
             groom: GroomRules::default(),

@@ -3,6 +3,7 @@
 //! A key is `hw_ID_SECRET`. ID identifies the key; it has hexadecimal digits and is not secret. SECRET is 256 random bits in
 //! hexadecimal. Requests of users and agents send the whole key as a bearer token.
 
+use headwater_model::audit::AuditDetails;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +39,7 @@ pub struct CreateKey {
     /// The role of the key.
     pub role: KeyRole,
     /// The deployments that the key is for; empty for all. The key of an agent must name at least one or have
-    /// `all_deployments`, and that of an administrator names none.
+    /// `all_deployments`, and that of an administrator or an auditor names none.
     #[serde(default)]
     pub deployments: Vec<DeploymentName>,
     /// Confirms that the key of an agent is for all deployments, future ones too.
@@ -156,16 +157,22 @@ pub struct CallerView {
     pub may_operate: bool,
     /// Whether it may restore, read the past and rewind.
     pub may_restore: bool,
-    /// Whether it may change keys and nodes, and read the audit log.
+    /// Whether it may change keys and nodes.
     pub may_administer: bool,
+    /// Whether it may list the keys, and read the audit log.
+    #[serde(default)]
+    pub may_audit: bool,
 }
 
 /// An entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AuditView {
-    /// The number of the entry.
+    /// The number of the entry. Numbers begin anew after a disaster recovery.
     pub number: u64,
+    /// What identifies the entry. A later entry with the same id replaces it, and has its outcome.
+    #[serde(default)]
+    pub id: String,
     /// When the request was made, as RFC 3339.
     pub at: String,
     /// The name of the key that made the request.
@@ -183,6 +190,37 @@ pub struct AuditView {
     pub restore: Option<u64>,
     /// The outcome; `null` if it is not known yet, or if the request was interrupted.
     pub outcome: Option<String>,
+    /// The IP address that the request came from, which is that of a proxy if there is one.
+    #[serde(default)]
+    pub peer: Option<String>,
+    /// Which data the action was about, and what it has changed.
+    #[serde(default)]
+    pub details: AuditDetails,
+    /// Why the details and the outcome cannot be decrypted, if they cannot.
+    #[serde(default)]
+    pub unreadable: Option<String>,
+}
+
+/// Which part of the stored audit log to read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AuditQuery {
+    /// The time of the oldest entry, as RFC 3339; by default the beginning.
+    pub since: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+}
+
+/// A page of the stored audit log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AuditPage {
+    /// The entries, the oldest first. Entries that were lost while the store was away are counted by one whose `what` is `gap`.
+    pub entries: Vec<AuditView>,
+    /// The objects of the log that were changed or removed.
+    pub faults: Vec<String>,
+    /// The value of `after` for the next page; null on the last one.
+    pub next: Option<String>,
 }
 
 #[cfg(test)]

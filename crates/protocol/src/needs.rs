@@ -175,6 +175,7 @@ impl Request for CreateKey {
         // A key of another role has always covered all deployments unless it names some.
         let is_for_all_agents = *role == KeyRole::Agent && *all_deployments;
         Needs::default()
+            .when(*role == KeyRole::Auditor, "--role auditor", Feature::StoredAudit)
             .when(is_for_all_agents, "--all-deployments", Feature::AgentKeysForAll)
             .when(lifetime_seconds.is_some(), "--expires", Feature::KeyLifetimes)
     }

@@ -5,7 +5,9 @@
 use std::path::Path;
 
 use headwater_model::NamespaceFilter;
-use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView, Revocation};
+use headwater_protocol::access::{
+    AuditPage, AuditQuery, AuditView, CallerView, CreateKey, CreatedKey, KeyView, Revocation,
+};
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, Duplicates, DuplicatesRequest,
@@ -91,6 +93,7 @@ fn schemas() -> Map<String, Value> {
             UndoRequest,
             Acknowledge,
             CreateKey,
+            AuditQuery,
         ]
     );
     let mut schemas = definitions!(
@@ -129,6 +132,7 @@ fn schemas() -> Map<String, Value> {
             CreatedKey,
             Revocation,
             AuditView,
+            AuditPage,
             Accepted,
             RequestError,
         ]

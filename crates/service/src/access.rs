@@ -1,6 +1,7 @@
 //! Checks whether the caller may make a request: by the API key, the permission that the endpoint needs, and the deployments that
 //! the key is for.
 
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use actix_web::http::header;
@@ -21,7 +22,10 @@ const KEY_MAX_BYTES: usize = 512;
 
 /// Whether a daemon serves an action from its own state when it has no majority: it changes no backup.
 pub(crate) fn needs_no_majority(permission: Permission, action: &str) -> bool {
-    permission == Permission::View || is_read(action) || action == "namespaces" || action.starts_with("restore ")
+    matches!(permission, Permission::View | Permission::Audit)
+        || is_read(action)
+        || action == "namespaces"
+        || action.starts_with("restore ")
 }
 
 /// A request whose caller may make it. Only [`authorize`] creates one, and handlers of endpoints that need a key reach the engine
@@ -77,18 +81,26 @@ pub(crate) fn authorize(http: HttpRequest, permission: Permission, action: &str)
         api.cluster.ready()?;
     }
 
-    let caller = caller.ok_or_else(ApiError::unknown_key)?;
+    let Some(caller) = caller else {
+        api.access.log_rejected_key(key, peer(&http), action);
+        return Err(ApiError::unknown_key());
+    };
     connections::record_use(&http, Owner::Key(caller.id.clone()));
     secrets::reject_in_url(&http)?;
 
     let named = http.match_info().get("name").or(http.match_info().get("deployment"));
     if let Err(error) = check_permission(&caller, permission, named) {
-        audit::log_denied(&caller, action, http.path(), &error);
+        audit::log_denied(&caller, action, &http, &error);
         return Err(error);
     }
 
     let api = api.clone();
     Ok(Authorized { http, api, caller })
+}
+
+/// The address at the other end of the connection. Forwarding headers are ignored, since any caller can write them.
+pub(crate) fn peer(http: &HttpRequest) -> Option<IpAddr> {
+    http.peer_addr().map(|address| address.ip().to_canonical())
 }
 
 /// Checks that a key has the permission, and that it is for the deployment that the path names.
@@ -170,10 +182,11 @@ mod tests {
     /// Repeats the most important permissions, so that no change of the table weakens them unnoticed.
     #[test]
     fn a_role_opens_what_is_its_and_says_what_it_lacks() {
-        use KeyRole::{Admin, Agent, Operator, Restorer, Viewer};
+        use KeyRole::{Admin, Agent, Auditor, Operator, Restorer, Viewer};
         let one = "/api/v1/deployments/{name}";
-        let rows: [(&Method, &str, &[KeyRole]); 8] = [
-            (&Method::GET, one, &[Viewer, Operator, Restorer, Admin]),
+        let rows: [(&Method, &str, &[KeyRole]); 9] = [
+            (&Method::GET, one, &[Viewer, Operator, Restorer, Admin, Auditor]),
+            (&Method::GET, "/api/v1/access/stored-log", &[Admin, Auditor]),
             (&Method::DELETE, one, &[Operator, Admin]),
             (&Method::POST, "/api/v1/deployments/{name}/restores", &[Restorer, Admin]),
             (&Method::POST, "/api/v1/restores/{id}/cancel", &[Restorer, Admin]),

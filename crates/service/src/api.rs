@@ -58,32 +58,23 @@ mod tests {
     use actix_web::test::{TestRequest, call_service, init_service};
 
     use super::*;
-    use crate::permissions::Permission::Ingest;
+    use crate::audit::Exemption;
+    use crate::permissions::Permission::{Administer, Audit, Ingest, View};
 
+    /// Only the permission to restore reveals documents, so its exemptions are listed by name.
     #[test]
-    fn the_audit_log_gets_every_change_and_everything_by_which_data_leaves() {
-        let endpoints = endpoints();
-        let is_audited = |action: &str| {
-            let found = endpoints.iter().find(|endpoint| endpoint.action == action);
-            found.map(|endpoint| endpoint.is_audited)
-        };
-        for action in [
-            "restore start",
-            "restore archive",
-            "restore promote",
-            "deployment add",
-            "access create",
-            "cluster drain",
-        ] {
-            assert_eq!(is_audited(action), Some(true), "{action}");
-        }
-        for action in ["status", "restore plan", "access list", "access log", "oplog", "orders"] {
-            assert_eq!(is_audited(action), Some(false), "{action}");
-        }
-        for endpoint in endpoints.iter().filter(|endpoint| endpoint.method != Method::GET) {
-            let shows_names_only = ["restore plan", "restore promotion plan", "namespaces"].contains(&endpoint.action);
-            let is_expected = endpoint.is_audited || endpoint.permission == Some(Ingest) || shows_names_only;
-            assert!(is_expected, "{}", endpoint.action);
+    fn no_endpoint_claims_an_exemption_from_the_audit_log_that_does_not_fit_it() {
+        for endpoint in endpoints() {
+            let fits = match endpoint.exemption {
+                None => true,
+                Some(Exemption::ShowsState) => matches!(endpoint.permission, Some(View | Audit | Administer)),
+                Some(Exemption::ShowsNames) => {
+                    ["restore plan", "restore promotion plan", "namespaces"].contains(&endpoint.action)
+                }
+                Some(Exemption::Upload) => endpoint.permission == Some(Ingest),
+                Some(Exemption::Public) => endpoint.permission.is_none() && endpoint.method == Method::GET,
+            };
+            assert!(fits, "{} {}", endpoint.method, endpoint.path);
         }
     }
 

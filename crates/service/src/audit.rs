@@ -3,43 +3,105 @@
 
 use std::sync::{Arc, OnceLock};
 
-use actix_web::HttpMessage;
+use actix_web::{HttpMessage, HttpRequest};
 use headwater_api::access::Principal;
-use headwater_api::audit::{AuditOutcome, AuditTicket};
+use headwater_api::audit::describe::Describe;
+use headwater_api::audit::{Action, AuditOutcome, AuditTicket};
+use headwater_api::runs::Author;
 use headwater_cluster::audit::REFUSED;
 use headwater_host::DetachedTask;
 use headwater_model::DeploymentName;
+use headwater_model::audit::AuditDetails;
 use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::oneshot;
 
-use crate::access::{Authorized, needs_no_majority};
+use crate::access::{Authorized, needs_no_majority, peer};
 use crate::error::ApiError;
 use crate::permissions::Permission;
 
-/// What a handler adds to the audit entry because the path does not say it.
+/// Why the requests to an endpoint have no entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exemption {
+    /// They change nothing, and reveal no document.
+    ShowsState,
+    /// They are plans and lists of a restore, which change nothing, and reveal no document.
+    ShowsNames,
+    /// They are the stream of an agent, which the backup itself records.
+    Upload,
+    /// They need no key, so there is nobody to name.
+    Public,
+}
+
+/// What is known of an audited request so far. The request carries it, so that its handler can add to it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Details {
-    pub(crate) deployment: Option<DeploymentName>,
+struct Known {
+    deployment: Option<DeploymentName>,
+    details: AuditDetails,
     /// The restore that was started.
-    pub(crate) restore: Option<u64>,
-    /// What the action was about, such as `key alice, viewer`.
-    pub(crate) about: Option<String>,
+    restore: Option<u64>,
     /// The outcome of the undo or rewind that the request has begun.
-    pub(crate) run: Arc<OnceLock<String>>,
+    run: Arc<OnceLock<String>>,
 }
 
 impl Authorized {
-    /// Adds details to the audit entry of this request.
-    pub(crate) fn add_to_audit(&self, details: Details) {
-        self.http.extensions_mut().insert(details);
+    fn known(&self) -> Known {
+        self.http.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// Adds only what the action is about.
-    pub(crate) fn audit_about(&self, about: String) {
-        self.add_to_audit(Details {
-            about: Some(about),
-            ..Details::default()
-        });
+    fn learn(&self, change: impl FnOnce(&mut Known)) {
+        let mut known = self.known();
+        change(&mut known);
+        self.http.extensions_mut().insert(known);
+    }
+
+    /// Adds to the details of this request's entry.
+    pub(crate) fn add_to_audit(&self, details: AuditDetails) {
+        self.learn(|known| known.details = std::mem::take(&mut known.details).refined(details));
+    }
+
+    /// Adds something that describes itself to the entry, and its deployment.
+    pub(crate) fn describe_in_audit(&self, subject: &dyn Describe) {
+        if let Some(name) = subject.deployment() {
+            self.name_deployment_in_audit(name);
+        }
+        let details = self.api.access.describe(subject, self.deployment().ok().as_ref());
+        self.add_to_audit(details);
+    }
+
+    /// Names the deployment in the entry, where the path does not.
+    pub(crate) fn name_deployment_in_audit(&self, name: &DeploymentName) {
+        self.learn(|known| known.deployment = Some(name.clone()));
+    }
+
+    /// Lets the end of a restore become the outcome of the entry.
+    pub(crate) fn await_restore_in_audit(&self, id: u64) {
+        self.learn(|known| known.restore = Some(id));
+    }
+
+    /// The subject that the entry has so far.
+    pub(crate) fn audit_subject(&self) -> String {
+        self.known().details.subject.unwrap_or_default()
+    }
+
+    /// The author of an undo or a rewind, through which the run puts its outcome into the entry.
+    pub(crate) fn author(&self) -> Author {
+        Author {
+            access: self.api.access.clone(),
+            request: self.action(""),
+            outcome: self.known().run,
+        }
+    }
+
+    fn action(&self, what: &str) -> Action {
+        let known = self.known();
+        Action {
+            caller: self.caller.clone(),
+            peer: peer(&self.http),
+            what: what.to_owned(),
+            path: self.http.path().to_owned(),
+            deployment: known.deployment.or(self.deployment().ok()),
+            details: known.details,
+        }
     }
 }
 
@@ -58,21 +120,14 @@ pub(crate) async fn begin(
     action: &'static str,
 ) -> Result<Entry, ApiError> {
     let api = &request.api;
-    let caller = &request.caller;
-    let path = request.http.path();
-    let deployment = request.deployment().ok();
-
     let ticket = if needs_no_majority(permission, action) && api.cluster.lacks_majority() {
         log(
-            caller,
-            action,
-            path,
-            deployment.as_ref(),
+            &request.action(action),
             "begun without a majority, so only this log has it",
         );
         None
     } else {
-        Some(api.access.begin_audit(caller, action, path, deployment).await?)
+        Some(api.access.begin_audit(request.action(action)).await?)
     };
 
     Ok(Entry {
@@ -101,23 +156,23 @@ impl Streaming {
 impl Entry {
     /// Adds the outcome. `error` is the error that the caller got, if any.
     pub(crate) async fn end(self, error: Option<&ApiError>) {
-        let details = self.details();
+        let known = self.request.known();
         let outcome = match error {
             Some(error) => format!("{REFUSED}{error}"),
-            None => success(details.about.as_deref(), details.restore),
+            None => success(known.details.subject.as_deref(), known.restore),
         };
         self.record(async { outcome }).await;
     }
 
     /// Leaves the outcome open until the stream of the answer ends.
     pub(crate) fn streaming(self) -> Streaming {
-        let Details { about, run, .. } = self.details();
+        let about = self.request.audit_subject();
+        let run = self.request.known().run;
         let host = self.request.api.access.host().clone();
 
         let (sender, ended) = oneshot::channel::<Result<(), RequestErrorKind>>();
         let outcome = async move {
             let ended = ended.await;
-            let about = about.unwrap_or_default();
             match (run.get(), ended) {
                 (Some(run), _) => format!("{run} ({about})"),
                 (None, Ok(Ok(()))) => format!("done: {about}"),
@@ -133,34 +188,22 @@ impl Entry {
         }
     }
 
-    fn details(&self) -> Details {
-        self.request.http.extensions().get().cloned().unwrap_or_default()
-    }
-
     /// Records the outcome once it is known. The future does not hold the request, so any thread can run it.
     fn record(self, outcome: impl Future<Output = String>) -> impl Future<Output = ()> {
-        let Details {
-            deployment, restore, ..
-        } = self.details();
-        let Entry {
-            request,
-            action,
-            ticket,
-        } = self;
-
-        let deployment = deployment.or(request.deployment().ok());
-        let access = request.api.access.clone();
-        let caller = request.caller;
-        let path = request.http.path().to_owned();
+        let action = self.request.action(self.action);
+        let restore = self.request.known().restore;
+        let access = self.request.api.access.clone();
+        let ticket = self.ticket;
 
         async move {
             let outcome = outcome.await;
-            log(&caller, action, &path, deployment.as_ref(), &outcome);
+            log(&action, &outcome);
             if let Some(ticket) = ticket {
                 let outcome = AuditOutcome {
-                    deployment,
+                    deployment: action.deployment,
                     restore,
                     outcome,
+                    details: action.details,
                 };
                 access.end_audit(ticket, outcome).await;
             }
@@ -168,38 +211,42 @@ impl Entry {
     }
 }
 
-fn log(caller: &Principal, action: &str, path: &str, deployment: Option<&DeploymentName>, outcome: &str) {
+fn log(action: &Action, outcome: &str) {
+    let details = action.details.clone().bounded().to_string();
     tracing::event!(
         target: "audit",
         tracing::Level::INFO,
-        "who" = caller.name.as_str(),
-        key = caller.id.as_str(),
-        what = action,
-        path,
-        deployment = deployment.map(tracing::field::display),
+        "who" = action.caller.name.as_str(),
+        key = action.caller.id.as_str(),
+        peer = action.peer.map(tracing::field::display),
+        what = action.what,
+        path = action.path,
+        deployment = action.deployment.as_ref().map(tracing::field::display),
+        details = (!details.is_empty()).then_some(details),
         outcome
     );
 }
 
 /// Logs a request that was refused because of its key. The control state gets no entry: with any valid key, a caller could
-/// otherwise push all other entries out of it, since it keeps the newest thousand.
-pub(crate) fn log_denied(caller: &Principal, action: &str, path: &str, error: &ApiError) {
+/// otherwise fill the audit log.
+pub(crate) fn log_denied(caller: &Principal, action: &str, http: &HttpRequest, error: &ApiError) {
     tracing::event!(
         target: "audit",
         tracing::Level::WARN,
         "who" = caller.name.as_str(),
         key = caller.id.as_str(),
+        peer = peer(http).map(tracing::field::display),
         what = action,
-        path,
+        path = http.path(),
         "denied: {error}"
     );
 }
 
-fn success(about: Option<&str>, restore: Option<u64>) -> String {
-    match (about, restore) {
-        (Some(about), _) => format!("done: {about}"),
-        (None, Some(restore)) => format!("restore {restore} begun"),
-        (None, None) => "done".to_owned(),
+fn success(subject: Option<&str>, restore: Option<u64>) -> String {
+    match (subject, restore) {
+        (Some(subject), Some(_)) => format!("{subject} begun"),
+        (Some(subject), None) => format!("done: {subject}"),
+        (None, _) => "done".to_owned(),
     }
 }
 
@@ -211,6 +258,6 @@ mod tests {
     fn an_outcome_says_what_it_was_about() {
         assert_eq!(success(None, None), "done");
         assert_eq!(success(Some("key alice"), None), "done: key alice");
-        assert_eq!(success(None, Some(7)), "restore 7 begun");
+        assert_eq!(success(Some("restore 7"), Some(7)), "restore 7 begun");
     }
 }

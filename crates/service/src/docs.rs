@@ -10,6 +10,7 @@ use headwater_model::KeyRole;
 use serde_json::Value;
 
 use crate::api::endpoints;
+use crate::audit::Exemption;
 use crate::endpoint::{Content, Endpoint};
 use crate::permissions::Permission;
 
@@ -58,16 +59,35 @@ fn public_endpoints() -> Vec<Endpoint> {
     endpoints
 }
 
+/// Whether the audit log has the requests to an endpoint, or why not.
+fn auditing(endpoint: &Endpoint) -> &'static str {
+    match endpoint.exemption {
+        None => "yes",
+        Some(Exemption::ShowsState) => "no: shows only state",
+        Some(Exemption::ShowsNames) => "no: shows only names",
+        Some(Exemption::Upload) => "no: an agent's stream",
+        Some(Exemption::Public) => "no: needs no key",
+    }
+}
+
 #[test]
 fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
     let roles = KeyRole::ALL.map(|role| role.text()).join(" | ");
-    let mut text = format!("| request | {roles} |\n|---|---|---|---|---|---|\n");
+    let mut text = format!(
+        "| request | {roles} | audit log |\n|{}\n",
+        "---|".repeat(KeyRole::ALL.len() + 2)
+    );
     let mut without_key = String::new();
     for endpoint in endpoints() {
         match endpoint.permission {
             Some(permission) => {
                 let cells = KeyRole::ALL.map(|role| if permission.is_granted_to(role) { "yes" } else { "-" });
-                text += &format!("| {} | {} |\n", request(&endpoint), cells.join(" | "));
+                text += &format!(
+                    "| {} | {} | {} |\n",
+                    request(&endpoint),
+                    cells.join(" | "),
+                    auditing(&endpoint)
+                );
             }
             None => without_key += &format!("- {}\n", request(&endpoint)),
         }

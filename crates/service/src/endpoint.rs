@@ -9,6 +9,9 @@
 //! async fn add(request: Authorized, deployment: AddDeployment) -> Answer<DeploymentView>      JSON in the body
 //! async fn check(request: Authorized, query: Query<CheckQuery>) -> Answer<CheckView>          ?replica_set=…
 //! ```
+//!
+//! The function that makes a row decides about the audit log. [`post`], [`delete`] and [`download`] are audited, and take only
+//! an input that describes itself. Each of the others has its [`Exemption`].
 
 use std::any::type_name;
 use std::future::Future;
@@ -17,11 +20,15 @@ use std::rc::Rc;
 use actix_web::http::Method;
 use actix_web::{HttpRequest, HttpResponse, Responder, Route, web};
 use futures::future::LocalBoxFuture;
+use headwater_api::audit::describe::{Describe, Present};
+use headwater_model::DeploymentName;
+use headwater_model::audit::AuditDetails;
 use headwater_protocol::error::RequestError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::access::{self, Authorized};
+use crate::audit::Exemption;
 use crate::error::ApiError;
 use crate::permissions::Permission;
 use crate::{audit, body};
@@ -38,8 +45,9 @@ pub(crate) struct Endpoint {
     pub(crate) permission: Option<Permission>,
     /// The action, as the command line names it, for the audit log and the log of refused requests.
     pub(crate) action: &'static str,
-    /// Whether the audit log gets an entry for each request.
-    pub(crate) is_audited: bool,
+    /// Why the audit log gets no entry for its requests; `None` if it gets one for each.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
+    pub(crate) exemption: Option<Exemption>,
     /// The description in the documentation.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
     pub(crate) summary: &'static str,
@@ -49,8 +57,7 @@ pub(crate) struct Endpoint {
     /// What the answer carries.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
     pub(crate) output: Content,
-    /// Creates the route; the parameter is `is_audited`.
-    make_route: Box<dyn Fn(bool) -> Route>,
+    make_route: Box<dyn Fn() -> Route>,
 }
 
 /// What a request or an answer carries.
@@ -65,35 +72,57 @@ pub(crate) enum Content {
     Bytes(&'static str),
 }
 
+/// Whether the requests to an endpoint are audited.
+enum Auditing<In> {
+    /// They are, and this function adds their input to the entry.
+    Described(fn(&Authorized, &In)),
+    Exempt(Exemption),
+}
+
+impl<In: Describe> Auditing<In> {
+    fn described() -> Self {
+        Auditing::Described(|request, input| request.describe_in_audit(input))
+    }
+}
+
 impl Endpoint {
-    /// An endpoint for keys that have `permission`. The audit log gets an entry for every change, and for every request by which
-    /// data leaves the backup.
-    pub(crate) fn new<In, Out: Output>(
-        method: Method,
+    /// An endpoint for keys that have `permission`.
+    fn new<In: Input, Out: Output>(
+        (method, auditing): (Method, Auditing<In>),
         path: &'static str,
         permission: Permission,
         action: &'static str,
         summary: &'static str,
         handler: impl Handler<In, Out>,
     ) -> Self {
-        let respond: Respond = Rc::new(move |request, payload, entry| {
-            Box::pin(async move { Ok(handler.run(request, payload).await?.into_response(entry)) })
+        let (describe, exemption) = match auditing {
+            Auditing::Described(describe) => (Some(describe), None),
+            Auditing::Exempt(exemption) => (None, Some(exemption)),
+        };
+
+        let read: Read = Rc::new(move |request, payload| {
+            Box::pin(async move {
+                let input = In::read(&request, payload).await?;
+                if let Some(describe) = describe {
+                    describe(&request, &input);
+                }
+                let respond: Respond = Box::new(move |entry| {
+                    Box::pin(async move { Ok(handler.run(request, input).await?.into_response(entry)) })
+                });
+                Ok(respond)
+            })
         });
 
         Endpoint {
-            is_audited: match permission {
-                Permission::View | Permission::Ingest => false,
-                Permission::Operate | Permission::Administer => method != Method::GET,
-                Permission::Restore => true,
-            },
             method,
             path,
             permission: Some(permission),
             action,
+            exemption,
             summary,
-            input: handler.input(),
+            input: In::content(),
             output: Out::content(),
-            make_route: route_factory(permission, action, respond),
+            make_route: route_factory(permission, action, exemption.is_none(), read),
         }
     }
 
@@ -114,46 +143,47 @@ impl Endpoint {
             path,
             permission: None,
             action: "",
-            is_audited: false,
+            exemption: Some(Exemption::Public),
             summary,
             input: Content::Nothing,
             output: Content::Bytes(media_type),
-            make_route: Box::new(move |_| web::to(handler)),
+            make_route: Box::new(move || web::to(handler)),
         }
-    }
-
-    /// Leaves the endpoint out of the audit log: it changes nothing, and no data leaves by it.
-    pub(crate) fn not_audited(mut self) -> Self {
-        self.is_audited = false;
-        self
     }
 
     /// The route that calls the handler.
     pub(crate) fn route(&self) -> Route {
-        (self.make_route)(self.is_audited).method(self.method.clone())
+        (self.make_route)().method(self.method.clone())
     }
 }
 
-/// A handler without the types of its input and output. Otherwise [`route_factory`] and the generic code of actix-web would be
-/// compiled once for each endpoint.
-type Respond =
-    Rc<dyn Fn(Authorized, web::Payload, &mut Option<audit::Entry>) -> LocalBoxFuture<'_, Answer<HttpResponse>>>;
+/// Reads the input of a request. Neither this type nor the next names the input or the output. Otherwise [`route_factory`] and the
+/// generic code of actix-web would be compiled once for each endpoint.
+type Read = Rc<dyn Fn(Authorized, web::Payload) -> LocalBoxFuture<'static, Answer<Respond>>>;
 
-/// Creates routes that check the key and write the audit log around a handler.
-fn route_factory(permission: Permission, action: &'static str, respond: Respond) -> Box<dyn Fn(bool) -> Route> {
-    Box::new(move |is_audited| {
-        let respond = respond.clone();
+/// Calls the handler with the input that was read.
+type Respond = Box<dyn FnOnce(&mut Option<audit::Entry>) -> LocalBoxFuture<'_, Answer<HttpResponse>>>;
+
+/// Creates routes that check the key and write the audit log around a handler. The input is read first, so that the entry of an
+/// interrupted action has its details too.
+fn route_factory(permission: Permission, action: &'static str, is_audited: bool, read: Read) -> Box<dyn Fn() -> Route> {
+    Box::new(move || {
+        let read = read.clone();
         web::to(move |http, payload| {
-            let respond = respond.clone();
+            let read = read.clone();
             async move {
                 let request = access::authorize(http, permission, action)?;
+                let respond = read(request.clone(), payload).await;
                 let mut entry = if is_audited {
-                    Some(audit::begin(request.clone(), permission, action).await?)
+                    Some(audit::begin(request, permission, action).await?)
                 } else {
                     None
                 };
 
-                let answer = respond(request, payload, &mut entry).await;
+                let answer = match respond {
+                    Ok(respond) => respond(&mut entry).await,
+                    Err(error) => Err(error),
+                };
                 if let Some(entry) = entry {
                     entry.end(answer.as_ref().err()).await;
                 }
@@ -163,45 +193,41 @@ fn route_factory(permission: Permission, action: &'static str, respond: Respond)
     })
 }
 
-/// A row in a table of endpoints, with the method GET: the path, the permission that a key needs, the action for the audit
-/// log, a summary, and the handler.
-pub(crate) fn get<In, Out: Output>(
-    path: &'static str,
-    permission: Permission,
-    action: &'static str,
-    summary: &'static str,
-    handler: impl Handler<In, Out>,
-) -> Endpoint {
-    Endpoint::new(Method::GET, path, permission, action, summary, handler)
+/// Defines the functions that make a row in a table of endpoints. Each takes the path, the permission that a key needs, the
+/// action for the audit log, a summary, and the handler.
+macro_rules! rows {
+    ($($(#[$doc:meta])* fn $name:ident<In: Input $(+ $bound:ident)?>() { $method:ident, $auditing:expr })*) => {$(
+        $(#[$doc])*
+        pub(crate) fn $name<In: Input $(+ $bound)?, Out: Output>(
+            path: &'static str,
+            permission: Permission,
+            action: &'static str,
+            summary: &'static str,
+            handler: impl Handler<In, Out>,
+        ) -> Endpoint {
+            Endpoint::new((Method::$method, $auditing), path, permission, action, summary, handler)
+        }
+    )*};
 }
 
-/// Like [`get`], with the method POST.
-pub(crate) fn post<In, Out: Output>(
-    path: &'static str,
-    permission: Permission,
-    action: &'static str,
-    summary: &'static str,
-    handler: impl Handler<In, Out>,
-) -> Endpoint {
-    Endpoint::new(Method::POST, path, permission, action, summary, handler)
+rows! {
+    /// A change, or a read of documents.
+    fn post<In: Input + Describe>() { POST, Auditing::described() }
+    /// A removal.
+    fn delete<In: Input + Describe>() { DELETE, Auditing::described() }
+    /// A read of documents without a body.
+    fn download<In: Input + Describe>() { GET, Auditing::described() }
+    /// A read of the service's state.
+    fn get<In: Input>() { GET, Auditing::Exempt(Exemption::ShowsState) }
+    /// A plan, or a list of names.
+    fn preview<In: Input>() { POST, Auditing::Exempt(Exemption::ShowsNames) }
+    /// A call of an agent.
+    fn upload<In: Input>() { POST, Auditing::Exempt(Exemption::Upload) }
 }
 
-/// Like [`get`], with the method DELETE.
-pub(crate) fn delete<In, Out: Output>(
-    path: &'static str,
-    permission: Permission,
-    action: &'static str,
-    summary: &'static str,
-    handler: impl Handler<In, Out>,
-) -> Endpoint {
-    Endpoint::new(Method::DELETE, path, permission, action, summary, handler)
-}
-
-/// An async function that answers a request. `In` is [`NoInput`], or a tuple of the one thing that is read from the request.
+/// An async function that answers a request. `In` is [`NoInput`], or [`With`] what is read from the request.
 pub(crate) trait Handler<In, Out>: Copy + 'static {
-    fn run(self, request: Authorized, payload: web::Payload) -> impl Future<Output = Answer<Out>>;
-
-    fn input(self) -> Content;
+    fn run(self, request: Authorized, input: In) -> impl Future<Output = Answer<Out>>;
 }
 
 /// Marks handlers that need nothing but the path of the request.
@@ -212,45 +238,75 @@ where
     F: Fn(Authorized) -> Fut + Copy + 'static,
     Fut: Future<Output = Answer<Out>>,
 {
-    async fn run(self, request: Authorized, _: web::Payload) -> Answer<Out> {
+    async fn run(self, request: Authorized, _: NoInput) -> Answer<Out> {
         self(request).await
-    }
-
-    fn input(self) -> Content {
-        Content::Nothing
     }
 }
 
-impl<F, Fut, In, Out> Handler<(In,), Out> for F
+/// The one thing that a handler reads from its request.
+pub(crate) struct With<In>(In);
+
+impl<F, Fut, In, Out> Handler<With<In>, Out> for F
 where
     F: Fn(Authorized, In) -> Fut + Copy + 'static,
     Fut: Future<Output = Answer<Out>>,
-    In: Input,
 {
-    async fn run(self, request: Authorized, payload: web::Payload) -> Answer<Out> {
-        let input = In::read(&request.http, payload).await?;
+    async fn run(self, request: Authorized, With(input): With<In>) -> Answer<Out> {
         self(request, input).await
-    }
-
-    fn input(self) -> Content {
-        In::content()
     }
 }
 
 /// What is read from a request before its handler runs.
-pub(crate) trait Input: Sized {
+pub(crate) trait Input: Sized + 'static {
     fn content() -> Content;
 
-    async fn read(http: &HttpRequest, payload: web::Payload) -> Result<Self, ApiError>;
+    async fn read(request: &Authorized, payload: web::Payload) -> Result<Self, ApiError>;
 }
 
-impl<T: DeserializeOwned> Input for T {
+impl Input for NoInput {
+    fn content() -> Content {
+        Content::Nothing
+    }
+
+    async fn read(_: &Authorized, _: web::Payload) -> Result<Self, ApiError> {
+        Ok(NoInput)
+    }
+}
+
+impl Describe for NoInput {
+    /// The path is the whole request, and every entry has it.
+    fn describe(&self, _: Present<'_>) -> AuditDetails {
+        AuditDetails::default()
+    }
+}
+
+impl<In: Input> Input for With<In> {
+    fn content() -> Content {
+        In::content()
+    }
+
+    async fn read(request: &Authorized, payload: web::Payload) -> Result<Self, ApiError> {
+        In::read(request, payload).await.map(With)
+    }
+}
+
+impl<In: Describe> Describe for With<In> {
+    fn describe(&self, present: Present<'_>) -> AuditDetails {
+        self.0.describe(present)
+    }
+
+    fn deployment(&self) -> Option<&DeploymentName> {
+        self.0.deployment()
+    }
+}
+
+impl<T: DeserializeOwned + 'static> Input for T {
     fn content() -> Content {
         Content::Json(type_name::<T>())
     }
 
-    async fn read(http: &HttpRequest, payload: web::Payload) -> Result<Self, ApiError> {
-        body::json(http, payload).await
+    async fn read(request: &Authorized, payload: web::Payload) -> Result<Self, ApiError> {
+        body::json(&request.http, payload).await
     }
 }
 
@@ -259,35 +315,41 @@ impl Input for body::FrameBody {
         Content::Bytes("application/octet-stream")
     }
 
-    async fn read(http: &HttpRequest, payload: web::Payload) -> Result<Self, ApiError> {
-        body::frame(http, payload).await
+    async fn read(request: &Authorized, payload: web::Payload) -> Result<Self, ApiError> {
+        body::frame(&request.http, payload).await
     }
 }
 
 /// Parameters in the query of the URL.
 pub(crate) struct Query<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> Input for Query<T> {
+impl<T: DeserializeOwned + 'static> Input for Query<T> {
     fn content() -> Content {
         Content::Query(type_name::<T>())
     }
 
-    async fn read(http: &HttpRequest, _: web::Payload) -> Result<Self, ApiError> {
-        let query = web::Query::<T>::from_query(http.query_string());
+    async fn read(request: &Authorized, _: web::Payload) -> Result<Self, ApiError> {
+        let query = web::Query::<T>::from_query(request.http.query_string());
         let query = query.map_err(RequestError::invalid)?;
         Ok(Query(query.into_inner()))
     }
 }
 
+impl<T: Describe> Describe for Query<T> {
+    fn describe(&self, present: Present<'_>) -> AuditDetails {
+        self.0.describe(present)
+    }
+}
+
 /// What a handler answers with.
-pub(crate) trait Output {
+pub(crate) trait Output: 'static {
     fn content() -> Content;
 
     /// An answer that is streamed takes the audit entry, since its outcome is not known yet.
     fn into_response(self, entry: &mut Option<audit::Entry>) -> HttpResponse;
 }
 
-impl<T: Serialize> Output for T {
+impl<T: Serialize + 'static> Output for T {
     fn content() -> Content {
         Content::Json(type_name::<T>())
     }

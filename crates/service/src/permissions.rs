@@ -13,6 +13,8 @@ pub(crate) enum Permission {
     Restore,
     /// Change API keys and the nodes of the cluster.
     Administer,
+    /// List the API keys, and read the audit log.
+    Audit,
     /// Send slices, as an agent.
     Ingest,
 }
@@ -25,6 +27,7 @@ impl Permission {
             Permission::Operate => "change backups",
             Permission::Restore => "restore",
             Permission::Administer => "administer keys and nodes",
+            Permission::Audit => "read keys and the audit log",
             Permission::Ingest => "send data as an agent",
         }
     }
@@ -41,7 +44,9 @@ impl Permission {
                 Permission::Operate,
                 Permission::Restore,
                 Permission::Administer,
+                Permission::Audit,
             ],
+            KeyRole::Auditor => &[Permission::View, Permission::Audit],
         };
         permissions.contains(&self)
     }

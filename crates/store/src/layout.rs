@@ -16,6 +16,7 @@ pub mod sync;
 
 use std::fmt::Display;
 
+use headwater_model::audit::AuditObjectName;
 pub use replica_set::{Evidence, REPLICA_SETS, archived, deployment, evidence, prefix};
 pub(crate) use replica_set::{StoreSelector, is_in_one_store, is_in_part, saved_listing};
 
@@ -29,6 +30,8 @@ pub const KIT: &str = "kit";
 pub const CATALOGS: &str = "catalog/";
 /// The directory of the names up to which catalogs were deleted.
 pub(crate) const CATALOG_FLOORS: &str = "catalog-floor/";
+/// The directory of the audit log.
+pub const AUDIT: &str = "audit/";
 /// The directory of the markers.
 pub const MARKERS: &str = "markers/";
 /// The object that asks a living leader for a new marker.
@@ -81,7 +84,8 @@ pub(crate) fn describes_store(key: &str) -> bool {
 pub(crate) fn is_bookkeeping(key: &str) -> bool {
     if !key.starts_with(REPLICA_SETS) {
         // A probe must fail where a backup would, so it may not use the space that is reserved for bookkeeping.
-        return !is_probe(key);
+        // The audit log can wait in the control state, and any key could fill that space with it.
+        return !is_probe(key) && !key.starts_with(AUDIT);
     }
 
     let is_removal_mark = is_in_part(key, sync::NAME) && key.ends_with(sync::REMOVED);
@@ -107,6 +111,21 @@ pub(crate) fn parse_catalog(key: &str) -> Option<(u64, u64)> {
     let recoveries = number(recoveries)?;
     let index = number(index)?;
     (catalog(recoveries, index) == key).then_some((recoveries, index))
+}
+
+/// An object of the audit log.
+pub fn audit(name: AuditObjectName) -> String {
+    format!("{AUDIT}{:08x}-{:016x}", name.recoveries, name.number)
+}
+
+/// The argument of [`audit`].
+pub fn parse_audit(key: &str) -> Option<AuditObjectName> {
+    let (recoveries, digits) = key.strip_prefix(AUDIT)?.split_once('-')?;
+    let name = AuditObjectName {
+        recoveries: number(recoveries)?,
+        number: number(digits)?,
+    };
+    (audit(name) == key).then_some(name)
 }
 
 pub(crate) fn floor_of_catalog(catalog: &str) -> String {

@@ -33,6 +33,7 @@
 //! ```
 
 pub mod aligned;
+pub mod audit_chain;
 pub mod backend;
 pub mod block_id;
 pub mod blocks;

@@ -13,22 +13,22 @@ use serde::de::DeserializeOwned;
 
 use crate::access::Authorized;
 use crate::body::FrameBody;
-use crate::endpoint::{Answer, Endpoint, Handler, post};
+use crate::endpoint::{Answer, Endpoint, Handler, With, upload};
 use crate::permissions::Permission::Ingest;
 
 /// Each row has the path, the permission, the name of the action in logs, the summary for the manual, and the handler.
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
-        post("/agent/v1/orders", Ingest, "orders", "Reports an agent as alive, and returns the deployments to stream.", orders),
-        post("/agent/v1/{deployment}/{set}/open", Ingest, "open", "Opens the stream of a replica set.", json::<_, OpenReply>(PeerRequest::Open)),
-        post("/agent/v1/{deployment}/{set}/sync/begin", Ingest, "sync begin", "Begins an initial sync.", frame::<Accepted>(PeerRequest::SyncBegin)),
-        post("/agent/v1/{deployment}/{set}/sync/slice", Ingest, "sync slice", "Stores documents of an initial sync.", frame::<Accepted>(PeerRequest::SyncSlice)),
-        post("/agent/v1/{deployment}/{set}/sync/end", Ingest, "sync end", "Ends the scan of an initial sync.", json::<_, Accepted>(PeerRequest::SyncEnd)),
-        post("/agent/v1/{deployment}/{set}/oplog", Ingest, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
-        post("/agent/v1/{deployment}/{set}/documents", Ingest, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
-        post("/agent/v1/{deployment}/{set}/poll", Ingest, "poll", "Reports the progress of a stream, and asks what else the service needs.", poll),
-        post("/agent/v1/polls", Ingest, "polls", "Polls for several streams at once.", polls),
+        upload("/agent/v1/orders", Ingest, "orders", "Reports an agent as alive, and returns the deployments to stream.", orders),
+        upload("/agent/v1/{deployment}/{set}/open", Ingest, "open", "Opens the stream of a replica set.", json::<_, OpenReply>(PeerRequest::Open)),
+        upload("/agent/v1/{deployment}/{set}/sync/begin", Ingest, "sync begin", "Begins an initial sync.", frame::<Accepted>(PeerRequest::SyncBegin)),
+        upload("/agent/v1/{deployment}/{set}/sync/slice", Ingest, "sync slice", "Stores documents of an initial sync.", frame::<Accepted>(PeerRequest::SyncSlice)),
+        upload("/agent/v1/{deployment}/{set}/sync/end", Ingest, "sync end", "Ends the scan of an initial sync.", json::<_, Accepted>(PeerRequest::SyncEnd)),
+        upload("/agent/v1/{deployment}/{set}/oplog", Ingest, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
+        upload("/agent/v1/{deployment}/{set}/documents", Ingest, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
+        upload("/agent/v1/{deployment}/{set}/poll", Ingest, "poll", "Reports the progress of a stream, and asks what else the service needs.", poll),
+        upload("/agent/v1/polls", Ingest, "polls", "Polls for several streams at once.", polls),
     ]
 }
 
@@ -50,7 +50,7 @@ async fn polls(request: Authorized, batch: PollBatch) -> Answer<PollReplies> {
 }
 
 /// Handles a call with JSON, which the owner of the replica set answers.
-fn json<In, Out>(call: fn(ReplicaSetId, In) -> PeerRequest) -> impl Handler<(In,), Out>
+fn json<In, Out>(call: fn(ReplicaSetId, In) -> PeerRequest) -> impl Handler<With<In>, Out>
 where
     In: DeserializeOwned + 'static,
     Out: DeserializeOwned + 'static,
@@ -59,7 +59,7 @@ where
 }
 
 /// Handles a call with a frame, which the owner of the replica set answers.
-fn frame<Out>(call: fn(ReplicaSetId) -> PeerRequest) -> impl Handler<(FrameBody,), Out>
+fn frame<Out>(call: fn(ReplicaSetId) -> PeerRequest) -> impl Handler<With<FrameBody>, Out>
 where
     Out: DeserializeOwned + 'static,
 {

@@ -27,8 +27,6 @@ async fn alerts(request: Authorized) -> Answer<Vec<AlertView>> {
 }
 
 async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertView> {
-    request.audit_about(format!("alert {}", alert.id));
-
     let views = request.api.alerts.alerts().await?;
     let known = views.iter().find(|view| view.id == alert.id);
     if known.is_some_and(|view| !request.caller.covers_subject(&view.subject)) {

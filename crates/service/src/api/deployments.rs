@@ -8,7 +8,6 @@ use headwater_protocol::admin::{
 use headwater_protocol::agent::Accepted;
 
 use crate::access::Authorized;
-use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, delete, get, post};
 use crate::permissions::Permission::{Operate, View};
 
@@ -39,10 +38,6 @@ async fn deployments(request: Authorized) -> Answer<Vec<DeploymentView>> {
 
 async fn add_deployment(request: Authorized, deployment: AddDeployment) -> Answer<DeploymentView> {
     request.require(&deployment.name)?;
-    request.add_to_audit(Details {
-        deployment: Some(deployment.name.clone()),
-        ..Details::default()
-    });
 
     let mut view = request
         .api
@@ -90,7 +85,6 @@ async fn duplicates(request: Authorized, source: DuplicatesRequest) -> Answer<Du
 }
 
 async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<DeploymentView> {
-    request.audit_about(filter.to_string());
     Ok(request
         .api
         .deployments

@@ -1,6 +1,9 @@
 //! Restores and their archives.
 
-use headwater_model::Ts;
+use actix_web::web;
+use headwater_api::audit::describe::{Describe, Present};
+use headwater_model::audit::AuditDetails;
+use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::access::OrderingKey;
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
 use headwater_protocol::drills::{DrillReport, DrillStatus};
@@ -10,18 +13,17 @@ use headwater_protocol::read_back::ReadBackReport;
 
 use crate::access::Authorized;
 use crate::archive::Archive;
-use crate::audit::Details;
-use crate::endpoint::{Answer, Endpoint, get, post};
+use crate::endpoint::{Answer, Content, Endpoint, Input, download, get, post, preview};
 use crate::error::ApiError;
 use crate::permissions::Permission::{Restore, View};
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
-        post("/api/v1/deployments/{name}/namespaces", Restore, "namespaces", "Lists one page of the databases or collections of a point in time.", namespaces).not_audited(),
-        post("/api/v1/deployments/{name}/restores/plan", Restore, "restore plan", "Shows what a restore would do. Nothing is written.", plan_restore).not_audited(),
+        preview("/api/v1/deployments/{name}/namespaces", Restore, "namespaces", "Lists one page of the databases or collections of a point in time.", namespaces),
+        preview("/api/v1/deployments/{name}/restores/plan", Restore, "restore plan", "Shows what a restore would do. Nothing is written.", plan_restore),
         post("/api/v1/deployments/{name}/restores", Restore, "restore start", "Starts a restore.", start_restore),
-        post("/api/v1/deployments/{name}/promotions/plan", Restore, "restore promotion plan", "Shows what a promotion would do. Nothing is written.", plan_promotion).not_audited(),
+        preview("/api/v1/deployments/{name}/promotions/plan", Restore, "restore promotion plan", "Shows what a promotion would do. Nothing is written.", plan_promotion),
         post("/api/v1/deployments/{name}/promotions", Restore, "restore promote", "Orders that the target of a follower becomes an ordinary database. The returned restore ends when it is one.", promote),
         post("/api/v1/deployments/{name}/drills", Restore, "restore drill", "Records that a drill has begun its restore, or how it has ended.", record_drill),
         get("/api/v1/restores", View, "restores list", "Lists the restores.", restores),
@@ -29,7 +31,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/restores/{id}/cancel", Restore, "restore cancel", "Cancels a restore. What it has written stays at the target.", cancel_restore),
         post("/api/v1/restores/{id}/resume", Restore, "restore resume", "Continues a failed restore where it stopped, or lets a paused follower pass a loss.", resume_restore),
         post("/api/v1/restores/{id}/verification", Restore, "restore verdict", "Records what the caller has read back from the data directories of a restore with `verify`.", record_read_back),
-        get("/api/v1/restores/{id}/archive", Restore, "restore archive", "Sends the archive of a restore to `archive`. An archive that fails on the way ends without its last chunk.", restore_archive),
+        download("/api/v1/restores/{id}/archive", Restore, "restore archive", "Sends the archive of a restore to `archive`. An archive that fails on the way ends without its last chunk.", restore_archive),
     ]
 }
 
@@ -57,20 +59,27 @@ fn hide_store(request: &Authorized, plan: &mut RestorePlanView) {
     }
 }
 
-/// Describes a restore for the audit log. Of its rules only the digest is given, since their filters may quote personal data.
-fn audit_text(view: &RestoreView) -> String {
-    match &view.plan.rules {
-        Some(rules) => format!("restore {} ({}, rules {})", view.id, rules.kind(), rules.digest),
-        None => format!("restore {}", view.id),
+/// The restore that the path names, as the input of a handler. So its audit entry has the details before anything happens.
+struct NamedRestore(RestoreView);
+
+impl Input for NamedRestore {
+    fn content() -> Content {
+        Content::Nothing
+    }
+
+    async fn read(request: &Authorized, _: web::Payload) -> Result<Self, ApiError> {
+        find_restore(request).await.map(NamedRestore)
     }
 }
 
-fn add_restore_to_audit(request: &Authorized, view: &RestoreView, about: String) {
-    request.add_to_audit(Details {
-        deployment: Some(view.plan.replica_set.deployment().clone()),
-        about: Some(about),
-        ..Details::default()
-    });
+impl Describe for NamedRestore {
+    fn describe(&self, present: Present<'_>) -> AuditDetails {
+        self.0.describe(present)
+    }
+
+    fn deployment(&self) -> Option<&DeploymentName> {
+        self.0.deployment()
+    }
 }
 
 async fn namespaces(request: Authorized, body: NamespacesRequest) -> Answer<Namespaces> {
@@ -105,15 +114,8 @@ async fn start_restore(request: Authorized, mut order: RestoreOrder) -> Answer<R
         .start_restore(&request.deployment()?, order)
         .await?;
 
-    request.add_to_audit(Details {
-        restore: Some(view.id),
-        about: view
-            .plan
-            .rules
-            .is_some()
-            .then(|| format!("{} begun", audit_text(&view))),
-        ..Details::default()
-    });
+    request.describe_in_audit(&view);
+    request.await_restore_in_audit(view.id);
     Ok(for_caller(&request, view))
 }
 
@@ -127,12 +129,13 @@ async fn plan_promotion(request: Authorized, body: PromotionRequest) -> Answer<P
 
 async fn promote(request: Authorized, body: PromotionRequest) -> Answer<RestoreView> {
     let view = request.api.restores.promote(&request.deployment()?, &body).await?;
-    let about = format!(
+    request.describe_in_audit(&view);
+    let subject = format!(
         "promotion of {} ordered, at {}",
-        audit_text(&view),
+        request.audit_subject(),
         Ts::from(view.plan.at)
     );
-    add_restore_to_audit(&request, &view, about);
+    request.add_to_audit(AuditDetails::about(subject));
     Ok(for_caller(&request, view))
 }
 
@@ -154,18 +157,14 @@ async fn restore(request: Authorized) -> Answer<RestoreView> {
     find_restore(&request).await
 }
 
-async fn cancel_restore(request: Authorized) -> Answer<RestoreView> {
-    let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, audit_text(&view));
+async fn cancel_restore(request: Authorized, NamedRestore(view): NamedRestore) -> Answer<RestoreView> {
     Ok(for_caller(
         &request,
         request.api.restores.cancel_restore(view.id).await?,
     ))
 }
 
-async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
-    let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, audit_text(&view));
+async fn resume_restore(request: Authorized, NamedRestore(view): NamedRestore) -> Answer<RestoreView> {
     Ok(for_caller(
         &request,
         request.api.restores.resume_restore(view.id).await?,
@@ -174,16 +173,18 @@ async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
 
 async fn record_read_back(request: Authorized, report: ReadBackReport) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, audit_text(&view));
+    request.describe_in_audit(&view);
     Ok(for_caller(
         &request,
         request.api.restores.record_read_back(view.id, report).await?,
     ))
 }
 
-async fn restore_archive(request: Authorized) -> Answer<Archive> {
-    let view = find_restore(&request).await?;
+async fn restore_archive(request: Authorized, NamedRestore(view): NamedRestore) -> Answer<Archive> {
     let archive = request.api.restores.archive(view.id).await?;
-    add_restore_to_audit(&request, &view, format!("the archive of {}", audit_text(&view)));
+    request.add_to_audit(AuditDetails::about(format!(
+        "the archive of {}",
+        request.audit_subject()
+    )));
     Ok(Archive(archive))
 }

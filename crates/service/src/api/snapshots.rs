@@ -1,6 +1,8 @@
 //! Snapshots, and the schedule by which they are taken and kept.
 
+use headwater_cluster::times::rfc3339;
 use headwater_model::SnapshotId;
+use headwater_model::audit::AuditDetails;
 use headwater_protocol::admin::{DeleteSnapshotQuery, SnapshotView, TakeSnapshotQuery};
 use headwater_protocol::agent::Accepted;
 use headwater_protocol::error::RequestError;
@@ -49,6 +51,13 @@ async fn snapshot(request: Authorized) -> Answer<SnapshotView> {
 async fn change_snapshot(request: Authorized, change: SnapshotChange) -> Answer<SnapshotView> {
     let deployment = request.deployment()?;
     let id = snapshot_id(&request)?;
+    if let Ok(old) = request.api.snapshots.snapshot(&deployment, &id).await {
+        let changes = AuditDetails::default()
+            .change("keep", Some(old.keep), change.keep)
+            .change("expires", old.expires, change.expires_ms.map(rfc3339));
+        request.add_to_audit(changes);
+    }
+
     Ok(request
         .api
         .schedules

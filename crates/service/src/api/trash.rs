@@ -1,11 +1,11 @@
 //! The trash, in which deletions wait.
 
+use headwater_model::audit::AuditDetails;
 use headwater_protocol::admin::Rewrapped;
 use headwater_protocol::trash::{TrashEntryView, TrashPurge, TrashRestore, TrashView};
 
 use crate::access::Authorized;
 use crate::app_data;
-use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, get, post};
 use crate::error::ApiError;
 use crate::internal::PeerEndpoint;
@@ -34,11 +34,8 @@ fn entry(request: &Authorized) -> Answer<TrashEntryView> {
         return Err(ApiError::other_scope("that"));
     }
 
-    request.add_to_audit(Details {
-        deployment: Some(entry.deployment.clone()),
-        about: Some(format!("entry {} ({})", entry.id, entry.what)),
-        ..Details::default()
-    });
+    request.name_deployment_in_audit(&entry.deployment);
+    request.add_to_audit(AuditDetails::about(format!("entry {} ({})", entry.id, entry.what)));
     Ok(entry)
 }
 

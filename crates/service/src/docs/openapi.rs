@@ -77,6 +77,7 @@ fn operation(endpoint: &Endpoint) -> Value {
     let mut operation = json!({
         "operationId": operation_id(endpoint),
         "summary": endpoint.summary,
+        "x-audit-log": super::auditing(endpoint),
         "parameters": parameters(endpoint),
         "responses": {
             "200": response(endpoint.output),
