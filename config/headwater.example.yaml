@@ -25,6 +25,14 @@ access:
   adminKeyFile: ""                    # file with an API key with the role admin; empty for none
   operatorKeyFile: ""                 # file with an API key with the role operator, as for `headwater apply`; empty for none
   agentKeyFile: ""                    # file with an API key for the agents of all deployments; empty for none
+  signIn:
+    issuer: ""                        # address of the OpenID Connect provider through which people sign in; empty for none
+    clientId: ""                      # client id that the provider has given Headwater
+    clientSecretFile: ""              # file with the client secret; empty for a public client
+    caFile: ""                        # PEM file with CA certificates to trust for the provider, besides the system's; empty for none
+    lifetime: 8h                      # how long the key of a sign-in works, from 1m to 7d
+    claim: groups                     # claim of the ID token whose values the grants name; dots lead into nested claims
+    grants: []                        # roles by the value of the claim, a list such as [{value: dba, role: restorer, deployments: [shop]}]
 
 store:
   uri: file:/var/lib/headwater/store  # where backups are stored: file:PATH, mongodb://HOSTS/DATABASE, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX

@@ -27,6 +27,7 @@ mod hold;
 #[cfg(test)]
 mod interfaces;
 mod key;
+mod login;
 mod losses;
 mod man_pages;
 mod mongod;
@@ -182,6 +183,8 @@ enum Command {
     /// Create and rotate the master keys of encrypted backups
     #[command(subcommand, visible_alias = "encryption")]
     Key(key::Key),
+    /// Sign in through your company's identity provider
+    Login(login::Login),
     /// Create and revoke API keys, and show the audit log
     #[command(subcommand)]
     Access(access::Access),
@@ -352,6 +355,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),
         Command::Store(store) => on_runtime(store.run(global)),
         Command::Cluster(cluster) => with_daemon(global, cluster, cluster::Cluster::run),
+        Command::Login(login) => on_runtime(login.run(global)),
         Command::Access(access) => {
             let store = match &access {
                 access::Access::Log(log) => log.store(),

@@ -1,8 +1,9 @@
 //! How the command line finds a service: by flag or environment variable, else the quickstart of the same user.
 //!
 //! A quickstart writes its address and the path of its key file to `$XDG_STATE_HOME/headwater/local.json`
-//! (`~/.local/state/headwater/local.json`).
+//! (`~/.local/state/headwater/local.json`). `headwater login` writes the keys of sign-ins to `logins.json` beside it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use headwater_client::ca_certificates;
@@ -41,11 +42,15 @@ fn xdg_directory(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: 
 
 /// Writes `local.json`.
 pub fn write_pointer(path: &Path, local: &Local) -> Outcome {
+    write_json(path, local)
+}
+
+fn write_json(path: &Path, contents: &impl Serialize) -> Outcome {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(|error| file_error("create the directory", directory, &error))?;
     }
     let text =
-        serde_json::to_string_pretty(local).map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
+        serde_json::to_string_pretty(contents).map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     keys::write_private(path, &format!("{text}\n"))
 }
 
@@ -54,36 +59,94 @@ fn find(env: &dyn Fn(&str) -> Option<String>) -> Option<Local> {
     serde_json::from_str(&text).ok()
 }
 
+/// The key of a sign-in.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Login {
+    /// The key, with its secret.
+    pub key: String,
+    /// When it stops working, as RFC 3339.
+    pub expires: String,
+}
+
+fn logins_path(env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    Some(pointer_path(env)?.with_file_name("logins.json"))
+}
+
+/// The sign-ins of this user, by the address of a service.
+fn logins(env: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, Login> {
+    let text = logins_path(env).and_then(|path| std::fs::read_to_string(path).ok());
+    text.and_then(|text| serde_json::from_str(&text).ok())
+        .unwrap_or_default()
+}
+
+/// Stores the key of a sign-in for these addresses, and returns the path of its file.
+pub fn remember_login(services: &[String], login: &Login, env: &dyn Fn(&str) -> Option<String>) -> Outcome<PathBuf> {
+    let homeless =
+        || CommandError::new(Exit::Usage, "there is no directory for the key").help("set HOME or XDG_STATE_HOME");
+    let path = logins_path(env).ok_or_else(homeless)?;
+
+    let mut all = logins(env);
+    all.extend(services.iter().map(|url| (url.clone(), login.clone())));
+    write_json(&path, &all)?;
+    Ok(path)
+}
+
+/// The key of a sign-in is sent only to the addresses that it was made for.
+fn login_for(services: &[String], env: &dyn Fn(&str) -> Option<String>) -> Option<Login> {
+    let all = logins(env);
+    let login = all.get(services.first()?)?;
+    let has_it = |url: &String| all.get(url).is_some_and(|other| other.key == login.key);
+    services.iter().all(has_it).then(|| login.clone())
+}
+
+/// The addresses to call: the given ones, else the quickstart's, else the default.
+pub fn services(given: &[String], env: &dyn Fn(&str) -> Option<String>) -> Outcome<Vec<String>> {
+    let given = parse_service_urls(given)?;
+    Ok(match find(env) {
+        _ if !given.is_empty() => given,
+        Some(local) => vec![local.url],
+        None => vec![format!("http://{}", headwater_config::settings::DEFAULT_LISTEN)],
+    })
+}
+
 /// Finds the service to call and the API key for it.
 pub fn access(
-    services: &[String],
+    given: &[String],
     key_file: Option<&Path>,
     ca_file: Option<&Path>,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Outcome<Access> {
-    let local = find(env);
-    let given = parse_service_urls(services)?;
-    let services = match (&local, given.is_empty()) {
-        (_, false) => given,
-        (Some(local), true) => vec![local.url.clone()],
-        (None, true) => vec![format!("http://{}", headwater_config::settings::DEFAULT_LISTEN)],
-    };
+    let services = services(given, env)?;
 
     // The quickstart's own key is sent only to the quickstart.
-    let quickstart_key = local
+    let quickstart_key = find(env)
         .filter(|local| services.iter().all(|url| *url == local.url))
         .map(|local| local.key_file);
-    match key_file.map(Path::to_owned).or(quickstart_key) {
-        Some(path) => Ok(Access {
-            services,
-            key: read_own_key(&path)?,
-            ca_pem: ca_certificates::read(ca_file)?,
-        }),
-        None => {
-            let error = CommandError::new(Exit::Auth, "no API key was found for this service");
-            Err(error.help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
-        }
+    let key = match key_file.map(Path::to_owned).or(quickstart_key) {
+        Some(path) => read_own_key(&path)?,
+        None => key_of_login(&services, env)?,
+    };
+    Ok(Access {
+        services,
+        key,
+        ca_pem: ca_certificates::read(ca_file)?,
+    })
+}
+
+fn key_of_login(services: &[String], env: &dyn Fn(&str) -> Option<String>) -> Outcome<String> {
+    let Some(login) = login_for(services, env) else {
+        let error = CommandError::new(Exit::Auth, "no API key was found for this service");
+        let help = "pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory. With an identity \
+                    provider, run `headwater login`";
+        return Err(error.help(help));
+    };
+
+    let expires = login.expires.parse::<jiff::Timestamp>();
+    if expires.is_ok_and(|expires| expires <= crate::restore_point::now().timestamp()) {
+        let error = CommandError::new(Exit::Auth, format!("your sign-in expired at {}", login.expires));
+        return Err(error.help(format!("run `headwater login --service {}`", services.join(","))));
     }
+    Ok(login.key)
 }
 
 /// Reads the API key of a command. The key of a service is often there, but not for this user.

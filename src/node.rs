@@ -13,6 +13,7 @@ use headwater_client::transport::HttpTransport;
 use headwater_cluster::Identity;
 use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
+use headwater_config::sign_in::SignInSettings;
 use headwater_host::real::{
     Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, raise_open_files,
     warn_if_not_private,
@@ -22,6 +23,7 @@ use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
 use headwater_model::{KeyRole, StoreUri};
 use headwater_node::probed_store::ProbedStore;
 use headwater_node::settings::{Measure, Tuning};
+use headwater_node::sign_in::SignIn;
 use headwater_protocol::internal::ClusterKey;
 use headwater_service::PeerEndpoint;
 use headwater_store::backend::open::{self, Access, OpenedStores, StoreUris};
@@ -88,6 +90,9 @@ pub async fn start_node(
     let mut channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
     channels.heartbeat = channels.heartbeat.map(|heartbeat| start.hold_back(heartbeat));
 
+    let sign_in = settings.sign_in.as_ref().map(|settings| sign_in(settings, &host));
+    let sign_in = sign_in.transpose()?;
+
     let mut probed_stores = ProbedStore::primaries(&opened);
     for copy in &settings.copies {
         probed_stores.push(ProbedStore::copy(copy.name.clone(), &copy.uri));
@@ -121,6 +126,7 @@ pub async fn start_node(
         probed_stores,
         machine: Some(Arc::new(machine)),
         channels,
+        sign_in,
         keyring: master_keys::keyring(settings, &host),
         ..tuning
     };
@@ -138,6 +144,15 @@ pub async fn start_node(
         peer_endpoint,
         tls,
         keys,
+    })
+}
+
+fn sign_in(settings: &SignInSettings, host: &Host) -> anyhow::Result<SignIn> {
+    let provider = headwater_oidc::Provider::new(settings, host);
+    Ok(SignIn {
+        provider: Arc::new(provider.map_err(|error| anyhow::anyhow!(error.one_line()))?),
+        grants: settings.grants.clone(),
+        lifetime_seconds: settings.lifetime_seconds,
     })
 }
 

@@ -7,8 +7,9 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAcces
 use serde_saphyr::Spanned;
 
 use crate::copies::WrittenCopy;
-use crate::keys::{ALERTS_EMAIL, CLUSTER_JOIN, KEYS, Key, STORE_COPIES};
+use crate::keys::{ALERTS_EMAIL, CLUSTER_JOIN, KEYS, Key, SIGN_IN_GRANTS, STORE_COPIES};
 use crate::settings::SettingsError;
+use crate::sign_in::WrittenGrant;
 use crate::suggest::nearest;
 use crate::yaml;
 
@@ -172,17 +173,29 @@ fn next_value<'de, A: MapAccess<'de>>(entries: &mut A, path: &str) -> Result<Opt
     }
 
     if path == STORE_COPIES.path {
-        let copies = entries
-            .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()
-            .map_err(|error| {
-                <A::Error as serde::de::Error>::custom(format!("{path} takes a list of copies: {error}"))
-            })?;
-        // JSON is YAML, so the list becomes a text like that of its variable.
-        return Ok(copies.map(|found| written(serde_json::json!(found.value).to_string(), found.referenced.line())));
+        return next_list::<A, WrittenCopy>(entries, path, "copies");
+    }
+    if path == SIGN_IN_GRANTS.path {
+        return next_list::<A, WrittenGrant>(entries, path, "grants");
     }
 
     let text = entries.next_value::<Option<Spanned<String>>>()?;
     Ok(text.map(|found| written(found.value, found.referenced.line())))
+}
+
+/// Reads a list of `items`. JSON is YAML, so the list becomes a text like that of its variable.
+fn next_list<'de, A: MapAccess<'de>, T: Deserialize<'de> + serde::Serialize>(
+    entries: &mut A,
+    path: &str,
+    items: &str,
+) -> Result<Option<FileValue>, A::Error> {
+    let list = entries.next_value::<Option<Spanned<Vec<T>>>>();
+    let list = list
+        .map_err(|error| <A::Error as serde::de::Error>::custom(format!("{path} takes a list of {items}: {error}")))?;
+    Ok(list.map(|found| FileValue {
+        text: serde_json::json!(found.value).to_string(),
+        line: found.referenced.line(),
+    }))
 }
 
 /// The first line that begins with this key, counted from 1; 1 if there is none.

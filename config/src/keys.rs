@@ -332,6 +332,41 @@ pub const POLICY_ENCRYPTION: Key = Key {
     path: "policy.encryption",
     meaning: "required or optional: whether an API key may add a deployment without encryption",
 };
+/// The identity provider.
+pub const SIGN_IN_ISSUER: Key = Key {
+    path: "access.signIn.issuer",
+    meaning: "address of the OpenID Connect provider through which people sign in; empty for none",
+};
+/// Who Headwater is to the provider.
+pub const SIGN_IN_CLIENT_ID: Key = Key {
+    path: "access.signIn.clientId",
+    meaning: "client id that the provider has given Headwater",
+};
+/// The secret of that client.
+pub const SIGN_IN_CLIENT_SECRET_FILE: Key = Key {
+    path: "access.signIn.clientSecretFile",
+    meaning: "file with the client secret; empty for a public client",
+};
+/// The authorities of the provider's certificate.
+pub const SIGN_IN_CA_FILE: Key = Key {
+    path: "access.signIn.caFile",
+    meaning: "PEM file with CA certificates to trust for the provider, besides the system's; empty for none",
+};
+/// How long a sign-in lasts.
+pub const SIGN_IN_LIFETIME: Key = Key {
+    path: "access.signIn.lifetime",
+    meaning: "how long the key of a sign-in works, from 1m to 7d",
+};
+/// The claim that decides about roles.
+pub const SIGN_IN_CLAIM: Key = Key {
+    path: "access.signIn.claim",
+    meaning: "claim of the ID token whose values the grants name; dots lead into nested claims",
+};
+/// The roles of people.
+pub const SIGN_IN_GRANTS: Key = Key {
+    path: "access.signIn.grants",
+    meaning: "roles by the value of the claim, a list such as [{value: dba, role: restorer, deployments: [shop]}]",
+};
 /// How long the audit log is kept.
 pub const AUDIT_KEEP: Key = Key {
     path: "audit.keep",
@@ -349,7 +384,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 60] = [
+pub const KEYS: [Key; 67] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -362,6 +397,13 @@ pub const KEYS: [Key; 60] = [
     ACCESS_ADMIN_KEY_FILE,
     ACCESS_OPERATOR_KEY_FILE,
     ACCESS_AGENT_KEY_FILE,
+    SIGN_IN_ISSUER,
+    SIGN_IN_CLIENT_ID,
+    SIGN_IN_CLIENT_SECRET_FILE,
+    SIGN_IN_CA_FILE,
+    SIGN_IN_LIFETIME,
+    SIGN_IN_CLAIM,
+    SIGN_IN_GRANTS,
     STORE_URI,
     STORE_OPLOG_URI,
     STORE_SYNC_URI,

@@ -21,6 +21,7 @@ pub mod paths;
 pub mod quantity;
 pub mod retention;
 pub mod settings;
+pub mod sign_in;
 mod suggest;
 pub mod yaml;
 

@@ -14,6 +14,7 @@ use crate::file::{self, FileValue};
 use crate::keys::{self, Key};
 use crate::paths;
 use crate::quantity::{bytes, duration_text, milliseconds, months};
+use crate::sign_in::{SignInSettings, sign_in};
 
 /// A settings file with every key, what it means, and its default.
 pub const EXAMPLE: &str = include_str!("../headwater.example.yaml");
@@ -48,6 +49,8 @@ pub struct Settings {
     pub heartbeat_ms: u64,
     /// The files with API keys that the user supplies, each for all deployments.
     pub api_keys: Vec<(KeyRole, PathBuf)>,
+    /// How people sign in; `None` if they use API keys only.
+    pub sign_in: Option<SignInSettings>,
     /// Where backups are stored.
     pub store: StoreUri,
     /// Where oplog slices are stored; `None` for the same place.
@@ -221,6 +224,7 @@ impl Settings {
                 time_between(text, "50ms", "500ms")
             })?,
             api_keys: api_keys(&lookup)?,
+            sign_in: sign_in(&lookup)?,
             store: lookup.get(keys::STORE_URI, StoreUri::File(dir.join("store")), StoreUri::from_str)?,
             oplog_store: lookup.get(keys::STORE_OPLOG_URI, None, store_if_any)?,
             sync_store: lookup.get(keys::STORE_SYNC_URI, None, store_if_any)?,
@@ -398,7 +402,7 @@ impl<'a> Lookup<'a> {
     }
 }
 
-fn path_if_any(text: &str) -> Result<Option<PathBuf>, String> {
+pub(crate) fn path_if_any(text: &str) -> Result<Option<PathBuf>, String> {
     Ok((!text.is_empty()).then(|| PathBuf::from(text)))
 }
 

@@ -41,8 +41,8 @@ export const SECTIONS: { path: string; title: string; Icon: LucideIcon; View: Co
   { path: "cluster", title: "Cluster", Icon: Server, View: ClusterPage },
   { path: "agents", title: "Agents", Icon: RadioTower, View: AgentsPage },
   { path: "stores", title: "Stores", Icon: HardDrive, View: StoresPage },
-  { path: "keys", title: "API keys", Icon: KeyRound, View: KeysPage, right: "administer" },
-  { path: "audit", title: "Audit log", Icon: ScrollText, View: AuditPage, right: "administer" },
+  { path: "keys", title: "API keys", Icon: KeyRound, View: KeysPage, right: "audit" },
+  { path: "audit", title: "Audit log", Icon: ScrollText, View: AuditPage, right: "audit" },
 ];
 
 export function Sidebar({ onSkip }: { onSkip: () => void }) {

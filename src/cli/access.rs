@@ -93,7 +93,8 @@ pub enum Role {
 }
 
 impl Role {
-    fn key_role(self) -> KeyRole {
+    /// The role of its keys.
+    pub fn key_role(self) -> KeyRole {
         match self {
             Role::Viewer => KeyRole::Viewer,
             Role::Operator => KeyRole::Operator,
@@ -218,9 +219,11 @@ fn list(views: &[KeyView]) -> String {
             scope(&view.deployments),
             format!("hw_{}_…", view.id),
             view.created.clone(),
-            view.created_by
-                .as_ref()
-                .map_or_else(|| "-".to_owned(), ToString::to_string),
+            match (&view.created_by, &view.person) {
+                (Some(creator), _) => creator.to_string(),
+                (None, Some(_)) => "sign-in".to_owned(),
+                (None, None) => "-".to_owned(),
+            },
             match &view.expires {
                 Some(time) if view.is_expired => format!("{time} (expired)"),
                 Some(time) => time.clone(),
@@ -260,6 +263,7 @@ mod tests {
             deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
             created: "2026-11-23T04:00:00Z".to_owned(),
             created_by: None,
+            person: None,
             expires: None,
             is_expired: false,
         }

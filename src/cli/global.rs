@@ -24,7 +24,7 @@ pub struct Global {
         value_delimiter = ','
     )]
     pub service: Vec<String>,
-    /// File with the API key [default: the key of this user's quickstart]
+    /// File with the API key [default: the key of this user's quickstart or login]
     #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_KEY_FILE", value_parser = typed::path())]
     pub key_file: Option<PathBuf>,
     /// PEM file with the CA certificates to trust for an https:// backup server [default: the system's]

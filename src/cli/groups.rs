@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["undo", "rewind", "restore", "restores", "promote", "build-indexes"],
     ),
     ("Manage storage", &["hold", "trash", "groom", "store"]),
-    ("Administer", &["cluster", "access", "key"]),
+    ("Administer", &["login", "cluster", "access", "key"]),
     ("Get help", &["explain", "support", "completions"]),
 ];
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 36] = [
+const CRATES: [(&str, &[&str]); 37] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -106,6 +106,7 @@ const CRATES: [(&str, &[&str]); 36] = [
         &["model", "host", "peers", "protocol", "api", "cluster", "restorer"],
     ),
     ("client", &["model", "cluster", "config", "host", "protocol"]),
+    ("oidc", &["client", "config", "host", "model", "node", "protocol"]),
     ("notify", &["client", "config", "host", "model", "node", "protocol"]),
     (
         "simulation",
@@ -118,7 +119,7 @@ const CRATES: [(&str, &[&str]); 36] = [
         "headwater",
         &[
             "agent", "api", "client", "cluster", "config", "dbpath", "follow", "host", "model", "mongo", "node",
-            "notify", "point", "protocol", "recovery", "restore", "service", "store", "wire",
+            "notify", "oidc", "point", "protocol", "recovery", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "store", "xtask"]),
@@ -204,7 +205,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
         ],
     ),
     ("object_store", &["store", "simulation"]),
-    ("ring", &["restore", "store", "tests", "wire"]),
+    ("ring", &["oidc", "restore", "store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
     ("clap", &["headwater", "simulation", "xtask"]),

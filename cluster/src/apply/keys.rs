@@ -8,8 +8,8 @@ use crate::records::keys::{Key, RevokedKey, SuppliedKey};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
-/// An expired key is remembered as revoked, so that no file of a daemon brings it back. Keys of up to a day are not, since they would
-/// push all others out of that list.
+/// An expired key is remembered as revoked, so that no file of a daemon brings it back. Keys of up to a day are not, and neither
+/// are those of sign-ins, since they would push all others out of that list.
 const BRIEF_KEY_MS: i64 = 86_400_000;
 
 fn is_hexadecimal(text: &str) -> bool {
@@ -47,10 +47,18 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
 
     // An expired key stays listed until its name or its room is needed.
     let is_full = state.keys.len() >= limits::KEYS_MAX;
-    let gives_way = |known: &Key| known.is_expired(key.created_ms) && (is_full || known.name == key.name);
+    let is_of_same_person = |known: &Key| known.person.is_some() && known.person == key.person;
+    let surplus = surplus_key(
+        state.keys.values().filter(|known| is_of_same_person(known)),
+        key.created_ms,
+    );
+    let gives_way = |known: &Key| {
+        let is_in_the_way = is_full || known.name == key.name || is_of_same_person(known);
+        (is_in_the_way && known.is_expired(key.created_ms)) || surplus.as_ref() == Some(&known.hash)
+    };
     let staying = || state.keys.values().filter(|known| !gives_way(known));
 
-    if staying().any(|known| known.name == key.name) {
+    if staying().any(|known| known.name == key.name && !is_of_same_person(known)) {
         let message = format!(
             "a key named {} already exists; revoke it first, or choose another name",
             key.name
@@ -66,13 +74,20 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
     }
 
     for expired in Vec::from_iter(state.keys.values().filter(|known| gives_way(known)).cloned()) {
-        if expired.expires_ms > Some(expired.created_ms.saturating_add(BRIEF_KEY_MS)) {
+        if expired.person.is_none() && expired.expires_ms > Some(expired.created_ms.saturating_add(BRIEF_KEY_MS)) {
             remember_revoked(state, expired);
         }
     }
     state.keys.retain(|_, known| !gives_way(known));
     state.keys.insert(id.to_owned(), key.clone());
     Ok(Response::Done)
+}
+
+/// The hash of the oldest valid key of a person who has no room for another.
+fn surplus_key<'a>(keys: impl Iterator<Item = &'a Key>, now_ms: i64) -> Option<String> {
+    let valid = Vec::from_iter(keys.filter(|key| !key.is_expired(now_ms)));
+    let oldest = valid.iter().min_by_key(|key| key.created_ms)?;
+    (valid.len() >= limits::KEYS_OF_PERSON_MAX).then(|| oldest.hash.clone())
 }
 
 pub(crate) fn remove(state: &mut State, id: &str) -> Answer {

@@ -41,6 +41,7 @@ impl Command {
             Command::Follow(command) if command.guards_promotion() => Feature::GuardedPromotions,
             Command::BeginAudit { entry } if entry.peer.is_some() || entry.details.is_some() => Feature::StoredAudit,
             Command::EndAudit { details: Some(_), .. } | Command::ConfirmAudit { .. } => Feature::StoredAudit,
+            Command::AddKey { key, .. } if key.person.is_some() => Feature::SignIn,
             Command::AddKey { key, .. } if key.role == KeyRole::Auditor => Feature::StoredAudit,
             Command::AddKey { key, .. } if key.expires_ms.is_some() || key.created_by.is_some() => {
                 Feature::KeyLifetimes

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_model::sign_in::Person;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,9 @@ pub struct Key {
     /// The name of the key that created it; `None` for one from a file of a node. Since level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<KeyName>,
+    /// Who got it by signing in. All keys of one person have the same name. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<Box<Person>>,
 }
 
 impl Key {

@@ -132,6 +132,7 @@ pub fn add_key(n: u64) -> Command {
             hash: key(n),
             expires_ms: None,
             created_by: None,
+            person: None,
             created_ms: 0,
         },
     }

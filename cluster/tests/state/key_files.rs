@@ -17,6 +17,7 @@ pub fn supplied(node: u64, id: &str) -> SuppliedKey {
         hash: id.repeat(32),
         expires_ms: None,
         created_by: None,
+        person: None,
         created_ms: 1,
     };
     SuppliedKey {
@@ -170,4 +171,36 @@ fn a_created_key_in_a_file_revokes_the_key_of_that_file_and_stays_itself() {
         read_file(&mut state, node, "dd");
         assert!(valid(&state).contains(&"cc"));
     }
+}
+
+#[test]
+fn the_keys_of_a_person_share_a_name_have_a_limit_and_leave_no_trace() {
+    const WEEK_MS: i64 = 7 * 86_400_000;
+    let sign_in = |state: &mut State, subject: &str, at_ms: i64| {
+        let person = headwater_model::sign_in::Person {
+            issuer: "https://login.example.com".to_owned(),
+            subject: subject.to_owned(),
+        };
+        let key = Key {
+            name: "ann".parse().unwrap(),
+            role: KeyRole::Viewer,
+            scope: Default::default(),
+            hash: format!("{at_ms:064x}"),
+            created_ms: at_ms,
+            expires_ms: Some(at_ms + WEEK_MS),
+            created_by: None,
+            person: Some(Box::new(person)),
+        };
+        let id = format!("{at_ms:08x}");
+        !apply(state, &Command::AddKey { id, key }).is_refused()
+    };
+
+    let mut state = State::default();
+    assert!((1..=20).all(|at_ms| sign_in(&mut state, "ann", at_ms)));
+    assert_eq!(state.keys.len(), limits::KEYS_OF_PERSON_MAX);
+    assert_eq!(state.keys.values().map(|key| key.created_ms).min(), Some(5));
+    assert!(!sign_in(&mut state, "another ann", 21));
+
+    assert!(sign_in(&mut state, "ann", 2 * WEEK_MS));
+    assert_eq!((state.keys.len(), state.revoked_keys.len()), (1, 0));
 }

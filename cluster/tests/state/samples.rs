@@ -109,6 +109,7 @@ pub fn add_key(id: &str) -> Command {
             hash: id.repeat(32),
             expires_ms: None,
             created_by: None,
+            person: None,
             created_ms: 1,
         },
     }

@@ -11,7 +11,7 @@ const DOCTOR_TIMEOUT_MS = 120_000;
 
 async function send(request: Request): Promise<Response> {
   const key = apiKey.value;
-  request.headers.set("authorization", `Bearer ${key}`);
+  if (key) request.headers.set("authorization", `Bearer ${key}`);
   const readsState = request.method === "GET" && !/\/restores\/\d+\/archive$/.test(request.url);
   const timeoutMs = request.url.endsWith("/api/v1/doctor") ? DOCTOR_TIMEOUT_MS : GET_TIMEOUT_MS;
   const abort = readsState ? AbortSignal.timeout(timeoutMs) : request.signal;
@@ -24,11 +24,12 @@ async function send(request: Request): Promise<Response> {
     await new Promise((resolve) => setTimeout(resolve, 1000 * Number(response.headers.get("retry-after") ?? 1)));
     return send(request);
   }
-  if (key === apiKey.value && response.status === 401) {
+  const isOfPresentKey = key !== null && key === apiKey.value;
+  if (isOfPresentKey && response.status === 401) {
     signOut(
       caller.value ? "Your key is no longer valid. Sign in with another one." : "This key is unknown, or was revoked.",
     );
-  } else if (key === apiKey.value && response.status === 403 && !caller.value) {
+  } else if (isOfPresentKey && response.status === 403 && !caller.value) {
     signOut("An agent key cannot sign in. Use a key of any other role.");
   }
   throw new Error(refusal.message ?? `The daemon answered with status ${response.status}.`);

@@ -1,12 +1,14 @@
 // Requests about the whole service.
 
-import type { Acknowledge, AddDeployment, CreateKey, Page, TrashRestore } from "../../generated/api";
+import type { Acknowledge, AddDeployment, CreateKey, Page, SignInRequest, TrashRestore } from "../../generated/api";
 import { answerOf, client } from "./client";
 
 const { GET, POST, DELETE } = client;
 const numbered = (id: number) => ({ params: { path: { id } } });
 
 export const service = {
+  signInOffer: () => answerOf(GET("/api/v1/sign-in")),
+  signIn: (body: SignInRequest) => answerOf(POST("/api/v1/sign-in", { body })),
   caller: () => answerOf(GET("/api/v1/access/caller")),
   overview: (query: Page) => answerOf(GET("/api/v1/overview", { params: { query } })),
   addDeployment: (body: AddDeployment) => answerOf(POST("/api/v1/deployments", { body })),

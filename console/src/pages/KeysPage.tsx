@@ -16,6 +16,7 @@ const ROLES: Record<KeyRole, string> = {
   viewer: "Viewer: reads status, but no documents",
   operator: "Operator: changes backups, never sees the data",
   restorer: "Restorer: browses, restores and rewinds",
+  auditor: "Auditor: reads status, keys and the audit log",
   admin: "Admin: everything, also keys and nodes",
   agent: "Agent: sends backups",
 };
@@ -78,7 +79,7 @@ export function KeysPage() {
                 Role: (key) => <Badge>{key.role}</Badge>,
                 Deployments: (key) => key.deployments.join(", ") || "all",
                 Created: (key) => (
-                  <Detailed detail={key.created_by ? `by ${key.created_by}` : ""}>
+                  <Detailed detail={key.person ? "by signing in" : key.created_by ? `by ${key.created_by}` : ""}>
                     <Time of={key.created} />
                   </Detailed>
                 ),
@@ -129,7 +130,7 @@ function CreateButton({ onCreated }: { onCreated: (key: CreatedKey) => void }) {
       <Field label="Name" name="name" required />
       <Select label="Role" options={ROLES} value={role} onValue={setRole} />
       <Select label="Expires" options={LIFETIMES} value={days} onValue={setDays} />
-      {role !== "admin" && (
+      {role !== "admin" && role !== "auditor" && (
         <ListField
           label="Deployments"
           name="deployments"

@@ -1,3 +1,7 @@
+import { service } from "../api/service";
+import { isRedeeming, rolesToChoose, visitProvider } from "../state/provider";
+import { useLoad } from "../state/requests";
+import { ActionButton } from "../ui/actions";
 import { signIn, signOutReason } from "../state/session";
 import { Form, type FormValues } from "../ui/Form";
 import { Field } from "../ui/fields";
@@ -12,12 +16,32 @@ function submit(values: FormValues) {
   signIn(key);
 }
 
+/** Shows nothing if the daemons have no identity provider. */
+function ProviderButtons() {
+  const { data, error } = useLoad(service.signInOffer);
+  const url = data?.authorization_url;
+  if (isRedeeming.value) return <Notice tone="info">Signing you in…</Notice>;
+  if (!url) return <Notice tone="warning">{error}</Notice>;
+  if (rolesToChoose.value.length === 0) {
+    return <ActionButton label="Use single sign-on" primary action={() => visitProvider(url)} />;
+  }
+  return (
+    <>
+      <p>You have several roles. Choose one for this tab.</p>
+      {rolesToChoose.value.map((role) => (
+        <ActionButton key={role} label={`Continue as ${role}`} action={() => visitProvider(url, role)} />
+      ))}
+    </>
+  );
+}
+
 export function SignIn() {
   return (
     <main class="sign-in">
       <span class="brand">Headwater</span>
       <div class="card stack">
         <Screen title="Sign in" about="Continuous backup for MongoDB">
+          <ProviderButtons />
           <Form submit="Sign in" onSubmit={submit}>
             <Field
               label="Your API key"

@@ -12,7 +12,7 @@ export const apiKey = signal(sessionStorage.getItem(KEY));
 export const caller = signal<CallerView | undefined>(undefined);
 export const signOutReason = signal("");
 
-export type Right = "operate" | "restore" | "administer";
+export type Right = "operate" | "restore" | "administer" | "audit";
 
 /** Decides only what is offered: the daemon checks every request itself. */
 export function may(right?: Right) {

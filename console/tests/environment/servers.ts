@@ -48,7 +48,7 @@ function listen(port: number) {
 }
 
 /** A port is unused until its server has started. So a listener on the next one reserves it until this process ends. */
-async function freePort() {
+export async function freePort() {
   for (let port = PORTS.from; port < PORTS.to; port += 2) {
     const reservation = await listen(port + 1);
     const trial = reservation && (await listen(port));

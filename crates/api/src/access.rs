@@ -13,11 +13,15 @@ use headwater_node::submit::submit;
 use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::audit::rejected_keys::RejectedKeys;
 
 /// Ten years. A key that must last longer needs no expiry.
 const LIFETIME_MAX_S: u64 = 3653 * 86_400;
+
+/// A sign-in takes a fraction of a second, so these serve the morning of a large company.
+const SIGN_INS_AT_ONCE: usize = 8;
 
 /// The caller, identified by its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +54,17 @@ impl Principal {
 pub struct Access {
     pub(crate) ctx: NodeContext,
     pub(crate) rejected_keys: Mutex<RejectedKeys>,
+    /// Limits the requests to the identity provider, which callers without a key cause.
+    pub(crate) sign_ins: Semaphore,
 }
 
 impl Access {
     pub(crate) fn new(ctx: NodeContext) -> Access {
-        let rejected_keys = Mutex::default();
-        Access { ctx, rejected_keys }
+        Access {
+            ctx,
+            rejected_keys: Mutex::default(),
+            sign_ins: Semaphore::new(SIGN_INS_AT_ONCE),
+        }
     }
 
     /// The caller with this key; `None` if the key is not known, or has expired.
@@ -89,6 +98,7 @@ impl Access {
                 hash: hash(key),
                 expires_ms: None,
                 created_by: None,
+                person: None,
                 created_ms: self.ctx.now_ms(),
             },
         };
@@ -105,14 +115,7 @@ impl Access {
         let now_ms = self.ctx.now_ms();
         let records_creator = self.ctx.control.state().has(Feature::KeyLifetimes);
 
-        let mut id = [0; 4];
-        let mut secret = [0; 32];
-        let entropy = &self.ctx.host.entropy;
-        entropy.fill(&mut id);
-        entropy.fill(&mut secret);
-        let text = key_text(id, secret);
-        let id = key_id(&text).unwrap_or_default().to_owned();
-
+        let (id, text) = self.new_secret();
         let key = Key {
             name: request.name,
             role: request.role,
@@ -123,9 +126,25 @@ impl Access {
                 .lifetime_seconds
                 .map(|seconds| now_ms.saturating_add_unsigned(seconds * 1000)),
             created_by: records_creator.then(|| by.name.clone()),
+            person: None,
         };
-        let view = view(&id, &key, now_ms);
+        self.add_key(id, text, key).await
+    }
 
+    /// The id and the text of a new key.
+    pub(crate) fn new_secret(&self) -> (String, String) {
+        let mut id = [0; 4];
+        let mut secret = [0; 32];
+        let entropy = &self.ctx.host.entropy;
+        entropy.fill(&mut id);
+        entropy.fill(&mut secret);
+
+        let text = key_text(id, secret);
+        (key_id(&text).unwrap_or_default().to_owned(), text)
+    }
+
+    pub(crate) async fn add_key(&self, id: String, text: String, key: Key) -> Result<CreatedKey, RequestError> {
+        let view = view(&id, &key, key.created_ms);
         submit(&self.ctx.control, Command::AddKey { id, key }).await?;
         Ok(CreatedKey { key: text, view })
     }
@@ -142,16 +161,19 @@ impl Access {
         views
     }
 
-    /// Revokes a key at once.
+    /// Revokes the keys of a name at once. Only a person who has signed in has several.
     pub async fn revoke_key(&self, name: &KeyName) -> Result<(), RequestError> {
-        let id = self.id_of(name).ok_or_else(|| not_found("key", name))?;
-        submit(&self.ctx.control, Command::RemoveKey { id }).await.map(drop)
-    }
-
-    fn id_of(&self, name: &KeyName) -> Option<String> {
         let state = self.ctx.control.state();
-        let found = state.keys.iter().find(|(_, key)| key.name == *name);
-        found.map(|(id, _)| id.clone())
+        let named = state.keys.iter().filter(|(_, key)| key.name == *name);
+        let ids = Vec::from_iter(named.map(|(id, _)| id.clone()));
+        if ids.is_empty() {
+            return Err(not_found("key", name));
+        }
+
+        for id in ids {
+            submit(&self.ctx.control, Command::RemoveKey { id }).await?;
+        }
+        Ok(())
     }
 }
 
@@ -185,6 +207,7 @@ fn view(id: &str, key: &Key, now_ms: i64) -> KeyView {
         deployments: key.scope.iter().cloned().collect(),
         created: rfc3339(key.created_ms),
         created_by: key.created_by.clone(),
+        person: key.person.as_deref().cloned(),
         expires: key.expires_ms.map(rfc3339),
         is_expired: key.is_expired(now_ms),
     }

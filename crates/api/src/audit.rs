@@ -37,6 +37,25 @@ pub struct Action {
     pub details: AuditDetails,
 }
 
+impl Action {
+    /// Writes it to the log of this process.
+    pub fn log(&self, outcome: &str) {
+        let details = self.details.clone().bounded().to_string();
+        tracing::event!(
+            target: "audit",
+            tracing::Level::INFO,
+            "who" = self.caller.name.as_str(),
+            key = self.caller.id.as_str(),
+            peer = self.peer.map(tracing::field::display),
+            what = self.what,
+            path = self.path,
+            deployment = self.deployment.as_ref().map(tracing::field::display),
+            details = (!details.is_empty()).then_some(details),
+            outcome
+        );
+    }
+}
+
 /// An action that is recorded and not yet done.
 #[derive(Clone, Copy, Debug)]
 pub struct AuditTicket(u64);

@@ -36,6 +36,7 @@ mod router;
 pub mod runs;
 mod schedule;
 mod server;
+mod sign_in;
 mod snapshots;
 mod source;
 mod source_guard;

@@ -166,6 +166,7 @@ features! {
         KeyLifetimes: "An API key can expire, and records its creator.",
         Floor: "The control state has a least retention and may require encryption.",
         StoredAudit: "Audit entries have details and an address, the store keeps them, and the role `auditor` reads them.",
+        SignIn: "A key can belong to a person who has signed in through an identity provider.",
     }
 }
 

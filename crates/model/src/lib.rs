@@ -30,6 +30,7 @@ pub mod retention;
 mod schema;
 pub mod server_version;
 pub mod shell;
+pub mod sign_in;
 pub mod store_uri;
 pub mod written;
 

@@ -674,6 +674,8 @@ pub const AUDIT_KEPT_MONTHS: u32 = 13;
 pub const NODES_MAX: usize = 64;
 /// API keys of one cluster.
 pub const KEYS_MAX: usize = 4096;
+/// Keys of one person who signs in: one for each terminal and tab. A further sign-in ends the oldest.
+pub const KEYS_OF_PERSON_MAX: usize = 16;
 /// Revoked keys from files that are remembered, and as many others. Each adds about 130 bytes to every catalog.
 pub const REVOKED_KEYS_KEPT: usize = 1000;
 /// Deployments to which one API key can be limited.

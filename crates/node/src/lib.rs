@@ -28,6 +28,7 @@ pub mod read_damage;
 pub mod readers;
 pub mod scratch_space;
 pub mod settings;
+pub mod sign_in;
 pub mod store_problems;
 pub mod submit;
 pub mod work;

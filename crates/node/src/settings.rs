@@ -21,6 +21,7 @@ use crate::copies::CopyTarget;
 use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::probed_store::ProbedStore;
+use crate::sign_in::SignIn;
 
 /// All that the program passes to a node at its start: the operator's settings, and handles such as keyring, metrics and
 /// channels.
@@ -103,6 +104,8 @@ pub struct Tuning {
     pub metrics: Metrics,
     /// The channels that notify people of alerts.
     pub channels: Channels,
+    /// How people sign in; `None` if they use API keys only.
+    pub sign_in: Option<SignIn>,
     /// Data keys, and where master keys come from.
     pub keyring: Keyring,
     /// Whether a deployment is encrypted if it was added without saying so.
@@ -172,6 +175,7 @@ impl Default for Tuning {
             recovery_stores: Vec::new(),
             probed_stores: Vec::new(),
             probe_interval: Duration::from_secs(limits::STORE_PROBE_INTERVAL_S),
+            sign_in: None,
             keyring: Keyring::default(),
             encrypt: false,
             program: Program::OWN,

@@ -4,6 +4,7 @@
 //! hexadecimal. Requests of users and agents send the whole key as a bearer token.
 
 use headwater_model::audit::AuditDetails;
+use headwater_model::sign_in::Person;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +79,9 @@ pub struct KeyView {
     /// The name of the key that created it. Null for a key from a daemon's file, and for one of a release before 0.6.0.
     #[serde(default)]
     pub created_by: Option<KeyName>,
+    /// Who got it by signing in; null for every other key. All keys of one person have the same name.
+    #[serde(default)]
+    pub person: Option<Person>,
     /// When it stops working, as RFC 3339; null for never.
     #[serde(default)]
     pub expires: Option<String>,

@@ -34,6 +34,7 @@ pub mod read_back;
 mod restores;
 pub mod retention;
 mod rules;
+pub mod sign_in;
 pub mod slices;
 pub mod trash;
 pub mod undo;

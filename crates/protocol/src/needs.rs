@@ -18,6 +18,7 @@ use crate::integrity::{Acknowledge, CheckRequest, VerificationRequest};
 use crate::past::{ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
 use crate::read_back::ReadBackReport;
 use crate::retention::{ExpectedPurges, GroomRequest, HoldRequest, ScheduleChange, SnapshotChange};
+use crate::sign_in::SignInRequest;
 use crate::trash::{TrashPurge, TrashRestore};
 use crate::undo::{Selection, UndoRequest};
 
@@ -118,6 +119,7 @@ unchanged! {
     QueryRequest { namespace, at, filter, projection, sort, collation, limit, count, canonical, options }
     ReadBackReport { verdict, target_version, read_ms, documents, collections_read, collections_differing, collections, unchecked }
     ReclaimRequest { copy, force }
+    SignInRequest { code, verifier, nonce, redirect_uri, role }
     SnapshotChange { keep, expires_ms }
     TrashPurge { seal }
     TrashRestore { name }

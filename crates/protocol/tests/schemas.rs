@@ -33,6 +33,7 @@ use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
     SnapshotChange,
 };
+use headwater_protocol::sign_in::{SignInOffer, SignInRequest, SignedIn};
 use headwater_protocol::trash::{TrashPurge, TrashRestore, TrashView};
 use headwater_protocol::undo::UndoRequest;
 use schemars::generate::SchemaSettings;
@@ -94,6 +95,7 @@ fn schemas() -> Map<String, Value> {
             Acknowledge,
             CreateKey,
             AuditQuery,
+            SignInRequest,
         ]
     );
     let mut schemas = definitions!(
@@ -133,6 +135,8 @@ fn schemas() -> Map<String, Value> {
             Revocation,
             AuditView,
             AuditPage,
+            SignInOffer,
+            SignedIn,
             Accepted,
             RequestError,
         ]

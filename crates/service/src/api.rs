@@ -14,6 +14,7 @@ mod keys;
 mod maintenance;
 mod past;
 mod restores;
+mod sign_in;
 mod snapshots;
 mod trash;
 
@@ -34,6 +35,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         cluster::endpoints(),
         diagnosis::endpoints(),
         keys::endpoints(),
+        sign_in::endpoints(),
         agents::endpoints(),
         without_key(),
     ];

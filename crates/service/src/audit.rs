@@ -121,10 +121,9 @@ pub(crate) async fn begin(
 ) -> Result<Entry, ApiError> {
     let api = &request.api;
     let ticket = if needs_no_majority(permission, action) && api.cluster.lacks_majority() {
-        log(
-            &request.action(action),
-            "begun without a majority, so only this log has it",
-        );
+        request
+            .action(action)
+            .log("begun without a majority, so only this log has it");
         None
     } else {
         Some(api.access.begin_audit(request.action(action)).await?)
@@ -197,7 +196,7 @@ impl Entry {
 
         async move {
             let outcome = outcome.await;
-            log(&action, &outcome);
+            action.log(&outcome);
             if let Some(ticket) = ticket {
                 let outcome = AuditOutcome {
                     deployment: action.deployment,
@@ -209,22 +208,6 @@ impl Entry {
             }
         }
     }
-}
-
-fn log(action: &Action, outcome: &str) {
-    let details = action.details.clone().bounded().to_string();
-    tracing::event!(
-        target: "audit",
-        tracing::Level::INFO,
-        "who" = action.caller.name.as_str(),
-        key = action.caller.id.as_str(),
-        peer = action.peer.map(tracing::field::display),
-        what = action.what,
-        path = action.path,
-        deployment = action.deployment.as_ref().map(tracing::field::display),
-        details = (!details.is_empty()).then_some(details),
-        outcome
-    );
 }
 
 /// Logs a request that was refused because of its key. The control state gets no entry: with any valid key, a caller could

@@ -28,6 +28,8 @@ use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
 use crate::{app_data, secrets};
 
+/// The largest body of a caller without a key. The code of a sign-in has a few kilobytes at most.
+const KEYLESS_MAX_BYTES: usize = 16 << 10;
 /// The largest JSON body, without the rules of a restore.
 const JSON_MAX_BYTES: usize = limits::MIB;
 /// A client that sends nothing for this long is disconnected.
@@ -155,6 +157,13 @@ pub(crate) async fn call(
     timeout(CALL_DEADLINE, reading)
         .await
         .map_err(|_| ApiError::too_slow())?
+}
+
+/// Reads the JSON of a caller without a key, who may take neither much memory nor much time.
+pub(crate) async fn keyless_json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
+    let read = timeout(PIECE_DEADLINE, read(payload, content_length(req), KEYLESS_MAX_BYTES)).await;
+    let bytes = read.map_err(|_| ApiError::too_slow())??;
+    serde_json::from_slice(&bytes).map_err(|error| ApiError::malformed(&error))
 }
 
 /// Reads JSON. Misplaced secrets are removed from the request of an agent; any other request with them is rejected.

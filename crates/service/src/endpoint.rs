@@ -151,6 +151,33 @@ impl Endpoint {
         }
     }
 
+    /// An endpoint that needs no key, and answers with JSON. Its handler reads `input` itself, and sees to the audit log.
+    pub(crate) fn keyless_json<Fut, Out>(
+        method: Method,
+        path: &'static str,
+        action: &'static str,
+        summary: &'static str,
+        (input, exemption): (Content, Option<Exemption>),
+        handler: fn(HttpRequest, web::Payload) -> Fut,
+    ) -> Self
+    where
+        Fut: Future<Output = Answer<Out>> + 'static,
+        Out: Serialize + 'static,
+    {
+        let respond = move |http, payload| async move { handler(http, payload).await.map(web::Json) };
+        Endpoint {
+            method,
+            path,
+            permission: None,
+            action,
+            exemption,
+            summary,
+            input,
+            output: Content::Json(type_name::<Out>()),
+            make_route: Box::new(move || web::to(respond)),
+        }
+    }
+
     /// The route that calls the handler.
     pub(crate) fn route(&self) -> Route {
         (self.make_route)().method(self.method.clone())

@@ -7,7 +7,7 @@ use headwater_config::{Settings, Sources, file};
 use headwater_tests::released::List;
 
 /// A value of each type, the most general type first. A setting has the first type whose value it accepts.
-const KINDS: [(&str, &str); 19] = [
+const KINDS: [(&str, &str); 20] = [
     ("a text", "some text"),
     ("a header", "Authorization: Bearer token"),
     ("a name", "name"),
@@ -24,6 +24,7 @@ const KINDS: [(&str, &str); 19] = [
     ("a short time", "200ms"),
     ("a percentage", "50%"),
     ("a list of copies", "[{name: vault, uri: s3://vault/prod}]"),
+    ("a list of grants", "[{value: dba, role: viewer}]"),
     ("a number", "2000000"),
     ("a number of periods", "7"),
     ("required or optional", "required"),
@@ -48,6 +49,10 @@ pub fn takes(key: Key, value: &str) -> bool {
             ("alerts.email", "a@example.com"),
             ("alerts.emailFrom", "b@example.com"),
             ("alerts.smtp", "smtp://host"),
+        ],
+        "access.signIn.issuer" => &[
+            ("access.signIn.clientId", "c"),
+            ("access.signIn.grants", "[{value: v, role: viewer}]"),
         ],
         "encryption.masterKeyCommand" => &[("encryption.masterKey", "m")],
         _ => &[],

@@ -48,6 +48,7 @@ fn add_key(n: u64) -> Command {
             hash: hash(n),
             expires_ms: None,
             created_by: None,
+            person: None,
             created_ms: 0,
         },
     }

@@ -16,7 +16,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/access/caller", View, "access caller", "Shows the key that makes the request, and what it may do.", caller),
         get("/api/v1/access/keys", Audit, "access list", "Lists the API keys, without their secrets.", list),
         post("/api/v1/access/keys", Administer, "access create", "Creates an API key. Only this answer contains its secret.", create),
-        delete("/api/v1/access/keys/{key}", Administer, "access revoke", "Revokes the API key with this name, and lists the restores that it leaves running.", revoke),
+        delete("/api/v1/access/keys/{key}", Administer, "access revoke", "Revokes the API keys with this name, and lists the restores that they leave running.", revoke),
         get("/api/v1/access/log", Audit, "access log", "Shows the recent entries of the audit log, the newest first. It needs no store.", log),
         get("/api/v1/access/stored-log", Audit, "access stored log", "Reads a page of the whole audit log from the store, and verifies its hashes.", stored_log),
     ]

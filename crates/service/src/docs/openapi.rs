@@ -105,10 +105,10 @@ fn operation(endpoint: &Endpoint) -> Value {
 
 /// `snapshotTake` for the action `snapshot take`, and `livez` for the path `/livez`.
 fn operation_id(endpoint: &Endpoint) -> String {
-    let name = match endpoint.permission {
+    let name = match endpoint.action {
         // `open` has two routes, and an id must be unique.
-        Some(_) if endpoint.action != "open" => endpoint.action,
-        _ => endpoint.path.rsplit('/').next().unwrap_or_default(),
+        "" | "open" => endpoint.path.rsplit('/').next().unwrap_or_default(),
+        action => action,
     };
 
     let mut id = String::new();
