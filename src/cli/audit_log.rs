@@ -25,14 +25,17 @@ use crate::{at, restore_point};
   headwater access log --store s3://backups/prod\n")]
 pub struct AuditLog {
     /// Read and verify the whole log in the store from this time on, such as 2027-01-01 or -30d [default: only recent entries]
-    #[arg(long, value_name = "TIME", value_parser = since, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<Timestamp>,
+    /// Leave out the entries from this time on
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true, requires = "since")]
+    until: Option<Timestamp>,
     #[command(flatten)]
     from: FromStore,
 }
 
 /// A date means its beginning.
-fn since(text: &str) -> Result<Timestamp, String> {
+fn time(text: &str) -> Result<Timestamp, String> {
     let now = restore_point::now();
     let is_date = !text.contains(':');
     if is_date && let Ok(date) = text.trim().parse::<Date>() {
@@ -71,7 +74,11 @@ impl AuditLog {
                 .require(&Needs::default().when(true, "--since", Feature::StoredAudit))
                 .await?;
         }
-        let (entries, faults) = read_all(client, self.since.unwrap_or(Timestamp::UNIX_EPOCH)).await?;
+        let (mut entries, faults) = read_all(client, self.since.unwrap_or(Timestamp::UNIX_EPOCH)).await?;
+        if let Some(until) = self.until {
+            entries.retain(|entry| !entry.at.parse().is_ok_and(|at: Timestamp| at >= until));
+        }
+
         format.print_with_user_text(&entries, |entries| text(entries))?;
         if faults.is_empty() {
             return Ok(());
@@ -140,14 +147,14 @@ mod tests {
     #[test]
     fn since_takes_dates_times_and_spans_but_no_snapshot() {
         assert_eq!(
-            since("2026-01-31T10:00:00Z").unwrap().to_string(),
+            time("2026-01-31T10:00:00Z").unwrap().to_string(),
             "2026-01-31T10:00:00Z"
         );
-        let midnight = since("2026-01-31")
+        let midnight = time("2026-01-31")
             .unwrap()
             .to_zoned(restore_point::now().time_zone().clone());
         assert_eq!(midnight.datetime().to_string(), "2026-01-31T00:00:00");
-        assert!(since("-400d").unwrap() < since("-30d").unwrap());
-        assert!(since("latest").is_err());
+        assert!(time("-400d").unwrap() < time("-30d").unwrap());
+        assert!(time("latest").is_err());
     }
 }

@@ -183,7 +183,7 @@ fn a_full_buffer_counts_what_it_loses_and_spares_the_entries_of_quiet_keys() {
                     .records
                     .insert(buffer.last, AuditRecord::Entry { number: token, entry });
             }
-            command => done(&mut state, &command),
+            command => _ = done(&mut state, &command),
         }
     }
 

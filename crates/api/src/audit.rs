@@ -95,6 +95,7 @@ impl Access {
     pub async fn begin_audit(&self, action: Action) -> Result<AuditTicket, RequestError> {
         let token = self.ctx.host.entropy.number();
         let stores_peer = self.ctx.control.state().has(Feature::StoredAudit);
+        let peer = if stores_peer { action.peer } else { None };
         let entry = AuditEntry {
             token,
             at_ms: self.ctx.now_ms(),
@@ -105,7 +106,7 @@ impl Access {
             deployment: action.deployment,
             restore: None,
             outcome: None,
-            peer: action.peer.filter(|_| stores_peer).map(|peer| peer.to_string()),
+            peer: peer.map(|peer| peer.to_string()),
             details: self.storable(action.details),
         };
         submit(&self.ctx.control, Command::BeginAudit { entry }).await?;

@@ -1,5 +1,6 @@
 //! Who may do what, and what the service does with requests that it must reject.
 
+mod audit_log;
 mod keys;
 mod malformed_requests;
 mod renewal;

@@ -446,11 +446,9 @@ mod tests {
 
     #[test]
     fn a_read_names_neither_filter_nor_id() {
-        let request = json!({ "namespace": "shop.users", "at": "latest", "filter": "{name: 'Ann'}", "id": "Ann" });
-        for details in [
-            described::<QueryRequest>(request.clone()),
-            described::<VersionsRequest>(request),
-        ] {
+        let query = json!({ "namespace": "shop.users", "at": "latest", "filter": "{name: 'Ann'}" });
+        let history = json!({ "namespace": "shop.users", "id": "Ann" });
+        for details in [described::<QueryRequest>(query), described::<VersionsRequest>(history)] {
             assert_eq!(details.collections, ["shop.users"]);
             assert!(!format!("{details:?}").contains("Ann"));
         }

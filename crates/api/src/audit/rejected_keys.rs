@@ -58,7 +58,7 @@ impl Access {
     /// Logs a request with a key that [`Access::bearer`] does not accept.
     pub fn log_rejected_key(&self, key: &str, peer: Option<IpAddr>, what: &str) {
         // Of any other text no part is logged, since it may be somebody's password.
-        let id = key_id(key).filter(|_| is_complete_key(key));
+        let id = if is_complete_key(key) { key_id(key) } else { None };
         let state = self.ctx.control.state();
         let hash = hash(key);
 

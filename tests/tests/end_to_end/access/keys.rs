@@ -127,7 +127,7 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
         "not allowed to restore: its role is operator",
     )
     .await?;
-    refused(&headwater, &operator, &["access", "list"], "not allowed to administer").await?;
+    refused(&headwater, &operator, &["access", "list"], "not allowed to read keys").await?;
     // A restorer can restore deployments that the key is for.
     let by_restorer = restore(&to("restorer"));
     let by_restorer: Vec<&str> = by_restorer.iter().map(String::as_str).collect();
@@ -199,8 +199,9 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
     }
     ensure!(entry("operator", "snapshot take")?["outcome"] == "done");
     ensure!(log.to_string().contains("done: key viewer, viewer"), "{log}");
-    for absent in ["\"viewer\"", "\"stranger\"", "\"agent-default\""] {
-        ensure!(!log.to_string().contains(absent), "{absent} is in {log}");
+    for absent in ["viewer", "stranger", "agent-default"] {
+        let has_entry = log.as_array().into_iter().flatten().any(|entry| entry["who"] == absent);
+        ensure!(!has_entry, "{absent} is in {log}");
     }
     let turned_away = std::fs::read_to_string(headwater.log("daemon"))?;
     ensure!(turned_away.contains("denied: ") && turned_away.contains("who=\"viewer\""));

@@ -58,7 +58,7 @@ impl Site {
         Ok(site)
     }
 
-    fn key(&self, role: &str) -> PathBuf {
+    pub fn key(&self, role: &str) -> PathBuf {
         match role {
             "admin" => self.headwater.node_folder().join("admin.key"),
             _ => self.headwater.folder().join(role),

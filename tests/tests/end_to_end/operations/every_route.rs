@@ -41,8 +41,9 @@ impl Description {
 
     /// Each route that needs a key, as `METHOD /path/{parameter}`, with its operation.
     fn routes(&self) -> impl Iterator<Item = (String, &Value)> {
-        let paths =
-            fields(&self.document["paths"]).filter(|(path, _)| path.starts_with("/api/") && !path.ends_with(".json"));
+        let needs_key =
+            |path: &str| path.starts_with("/api/") && !path.ends_with(".json") && !path.ends_with("/sign-in");
+        let paths = fields(&self.document["paths"]).filter(move |(path, _)| needs_key(path));
         paths.flat_map(|(path, methods)| {
             fields(methods).map(move |(method, operation)| (format!("{} {path}", method.to_uppercase()), operation))
         })
@@ -241,4 +242,88 @@ async fn the_ids_and_tokens_of_another_deployment_show_and_change_nothing() -> R
     neighbour("GET", &format!("snapshots/{id}"), Value::Null)
         .await
         .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_has_an_audit_entry_or_a_reason_for_none() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let site = Site::start(&env).await?;
+    let mut api = Description::of(&site).await?;
+    api.valid["to"] = json!("archive");
+    let order = json!({ "at": api.valid["at"], "to": "archive" });
+    site.admin("POST /api/v1/deployments/own/restores", order).await?;
+    let auditor = site.admin(
+        "POST /api/v1/access/keys",
+        json!({ "name": "auditor", "role": "auditor" }),
+    );
+    std::fs::write(site.key("auditor"), plain(&auditor.await?["key"]))?;
+
+    let stored_log = async || -> Result<Vec<Value>> {
+        let (_, page) = site
+            .send("auditor", "GET /api/v1/access/stored-log", &Value::Null)
+            .await?;
+        let page: Value = serde_json::from_str(&page)?;
+        ensure!(page["faults"] == json!([]) && page["next"].is_null(), "{page}");
+        Ok(items(&page["entries"]).cloned().collect())
+    };
+
+    // Requests that would end the others come last.
+    let mut routes = Vec::from_iter(api.routes());
+    let is_disruptive = |route: &str| {
+        ["/stop", "/resync", "/drain", "/cancel"]
+            .iter()
+            .any(|end| route.ends_with(end))
+    };
+    routes.sort_by_key(|(route, _)| (route.starts_with("DELETE"), is_disruptive(route)));
+
+    let mut wrong = Vec::new();
+    let mut known = stored_log().await?;
+    for (pattern, operation) in routes {
+        let route = api.filled(&pattern);
+        let mut body = api.sample("", body_of(operation));
+        if pattern.ends_with("/rewind") || pattern.ends_with("/diff") {
+            body["to"] = api.valid["at"].clone();
+        }
+        if pattern.ends_with("/diff") {
+            body["from"] = api.valid["at"].clone();
+        }
+        let is_audited = operation["x-audit-log"] == "yes";
+        if is_audited && site.send("auditor", &route, &body).await?.0 != 403 {
+            wrong.push(format!("{route} is open to an auditor"));
+        }
+
+        site.send("admin", &route, &body).await?;
+        let log = stored_log().await?;
+        let is_new = |entry: &&Value| !known.iter().any(|old| old["id"] == entry["id"]);
+        let entry = log
+            .iter()
+            .filter(is_new)
+            .rfind(|entry| route.ends_with(&plain(&entry["path"])));
+
+        // Whatever only a restorer may do has documents, or is about them.
+        let is_for_restorers = plain(&operation["description"]).ends_with(": restorer, admin.");
+        let is_explained = plain(&operation["x-audit-log"]).starts_with("no: shows only");
+        let is_right = match entry {
+            None => is_explained,
+            Some(entry) => {
+                let names_data = !entry["details"]["at"].is_null()
+                    || pattern.ends_with("/drills")
+                    || pattern.ends_with("/verification");
+                is_audited && entry["peer"] == "127.0.0.1" && (names_data || !is_for_restorers)
+            }
+        };
+        if !is_right {
+            wrong.push(format!("{route} {body}: {entry:?}"));
+        }
+        known = log;
+    }
+    ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let download = known.iter().rfind(|entry| entry["what"] == "restore archive");
+    let details = &download.context("no download")?["details"];
+    ensure!(
+        items(&details["collections"]).any(|name| name == "shop.orders"),
+        "{details}"
+    );
+    Ok(())
 }
