@@ -23,7 +23,8 @@ servers.settings = {
   HEADWATER_ACCESS_SIGN_IN_ISSUER: provider.issuer,
   HEADWATER_ACCESS_SIGN_IN_CLIENT_ID: "headwater",
   HEADWATER_ACCESS_SIGN_IN_CLIENT_SECRET_FILE: "client.secret",
-  HEADWATER_ACCESS_SIGN_IN_GRANTS: "[{value: dba, role: restorer, deployments: [shop]}, {value: platform, role: admin}]",
+  HEADWATER_ACCESS_SIGN_IN_GRANTS:
+    "[{value: dba, role: restorer, deployments: [shop]}, {value: platform, role: admin}]",
 };
 await servers.startDaemon();
 const browser = await launch();
@@ -63,6 +64,13 @@ async function login(user: string, { home = newHome(), flags = [] as string[], c
   change(answer);
   command.paste(answer.href);
   return command.ended;
+}
+
+/** Runs the first `headwater login` that a message advises. */
+function followAdvice(output: string, user: string, home = newHome()) {
+  const advice = output.match(/`headwater login([^`]*)`/);
+  assert.ok(advice, output);
+  return login(user, { home, flags: advice[1]?.split(" ").filter(Boolean) });
 }
 
 async function inBrowser(url: string, act: (user: User) => Promise<void>) {
@@ -130,7 +138,7 @@ test("a person with several roles chooses one of them, and no other", async () =
   const undecided = await login("bob");
   assert.equal(undecided.code, USAGE);
   assert.match(undecided.output, /--role restorer` or `.*--role admin`/);
-  assert.match((await login("bob", { flags: ["--role", "restorer"] })).output, /with the role restorer/);
+  assert.match((await followAdvice(undecided.output, "bob")).output, /with the role restorer/);
   assert.match((await login("ann", { flags: ["--role", "admin"] })).output, /no grant of the role admin/);
 });
 
@@ -193,15 +201,24 @@ test("a code works once, and only with its verifier", async () => {
   await assert.rejects(redeem(code, verifier), /401.*does not take the code/);
 });
 
-test("keys work while the provider is down, until they expire", async () => {
+test("a command without a valid sign-in says how to get one", async () => {
   const home = newHome();
-  assert.equal((await login("ann", { home })).code, 0);
-  const { code, output } = await login("ann", { change: provider.stop });
-  assert.match(output, /identity provider cannot be used.*Existing API keys still work/);
-  assert.equal(code, RETRY);
-  assert.equal((await start(home, "deployment", "list").ended).code, 0);
+  const list = () => start(home, "deployment", "list").ended;
+  assert.equal((await followAdvice((await list()).output, "ann", home)).code, 0);
 
   const file = join(home, ".local/state/headwater/logins.json");
   writeFileSync(file, readFileSync(file, "utf8").replace(/"expires": "\d{4}/, '"expires": "2020'));
-  assert.match((await start(home, "deployment", "list").ended).output, /your sign-in expired.*headwater login/s);
+  const { output } = await list();
+  assert.match(output, /your sign-in expired/);
+  await followAdvice(output, "ann", home);
+  assert.equal((await list()).code, 0);
+});
+
+test("keys work while the provider is down", async () => {
+  const home = newHome();
+  assert.equal((await login("ann", { home })).code, 0);
+  const { code, output } = await login("ann", { change: provider.stop });
+  assert.match(output, /identity provider cannot be used.*Existing API keys still work/s);
+  assert.equal(code, RETRY);
+  assert.equal((await start(home, "deployment", "list").ended).code, 0);
 });

@@ -23,9 +23,16 @@ function detailsText({ collections = [], collections_left_out, at, target, setti
 
 export function AuditPage() {
   const [search, setSearch] = useState("");
-  const matches = (entry: AuditView) => [...Object.values({ ...entry, details: "" }), detailsText(entry.details)].join(" ").toLowerCase().includes(search.toLowerCase());
+  const matches = (entry: AuditView) =>
+    [...Object.values({ ...entry, details: "" }), detailsText(entry.details)]
+      .join(" ")
+      .toLowerCase()
+      .includes(search.toLowerCase());
   return (
-    <Screen title="Audit log" about="Recent changes and reads of data. The command “headwater access log --since” reads the whole log.">
+    <Screen
+      title="Audit log"
+      about="Recent changes and reads of data. The command “headwater access log --since” reads the whole log."
+    >
       <Card title="Newest entries" actions={<SearchBox label="Search the log" onSearch={setSearch} />}>
         <Loaded from={usePoll(service.auditLog, null, POLL_MS)}>
           {(entries) => (
@@ -36,7 +43,11 @@ export function AuditPage() {
               empty="No entry was found."
               columns={{
                 Time: (entry) => <Time of={entry.at} />,
-                Key: (entry) => <Detailed detail={entry.peer ?? ""}><span title={entry.key}>{entry.who}</span></Detailed>,
+                Key: (entry) => (
+                  <Detailed detail={entry.peer ?? ""}>
+                    <span title={entry.key}>{entry.who}</span>
+                  </Detailed>
+                ),
                 Action: ({ what, restore, path }) =>
                   restore === null ? <span title={path}>{what}</span> : <a href={`#/restores/${restore}`}>{what}</a>,
                 Deployment: (entry) => entry.deployment,

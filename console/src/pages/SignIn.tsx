@@ -1,8 +1,8 @@
 import { service } from "../api/service";
 import { isRedeeming, rolesToChoose, visitProvider } from "../state/provider";
 import { useLoad } from "../state/requests";
-import { ActionButton } from "../ui/actions";
 import { signIn, signOutReason } from "../state/session";
+import { ActionButton } from "../ui/actions";
 import { Form, type FormValues } from "../ui/Form";
 import { Field } from "../ui/fields";
 import { Screen } from "../ui/layout";

@@ -107,7 +107,9 @@ export function DialogButton({
   );
 }
 
-interface ActionProps extends ButtonProps {
+interface ActionProps extends Omit<ButtonProps, "right"> {
+  /** Without one, anybody gets the button. */
+  right?: Right;
   action: () => unknown;
   /** Whether the user has already asked for the action on the page before. */
   startsAtOnce?: boolean;

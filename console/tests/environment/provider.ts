@@ -59,7 +59,9 @@ export async function startProvider() {
     await next();
     const answer = context.body as { id_token?: string } | undefined;
     if (!wire.forge || !answer?.id_token) return;
-    const [header, claims] = answer.id_token.split(".", 2).map((part) => JSON.parse(atob(part.replaceAll("-", "+").replaceAll("_", "/"))));
+    const [header, claims] = answer.id_token
+      .split(".", 2)
+      .map((part) => JSON.parse(atob(part.replaceAll("-", "+").replaceAll("_", "/"))));
     answer.id_token = wire.forge({ header, claims });
   });
 

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 87] = [
+pub const ROUTES: [(&str, &str, &str); 90] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -56,6 +56,9 @@ pub const ROUTES: [(&str, &str, &str); 87] = [
     ("POST /api/v1/access/keys", "CreateKey", "CreatedKey"),
     ("DELETE /api/v1/access/keys/{key}", "", "{}"),
     ("GET /api/v1/access/log", "", "list of Deed"),
+    ("GET /api/v1/access/stored-log", "?after, ?since", "AuditPage"),
+    ("GET /api/v1/sign-in", "", "SignInOffer"),
+    ("POST /api/v1/sign-in", "SignInRequest", "SignedIn"),
     ("GET /api/v1/openapi.json", "", "a description of the API"),
     ("GET /api/v1/overview", "?limit, ?offset, ?search", "Overview"),
     ("GET /api/v1/cluster/actors", "?deployment", "list of NodeActors"),
@@ -115,11 +118,15 @@ pub fn list() -> Result<List> {
         .iter()
         .filter(|row| row[0].contains(" /") && row.len() == roles.len())
     {
-        let allowed = roles.iter().zip(row).filter(|(_, cell)| **cell == "yes");
+        let allowed = roles
+            .iter()
+            .zip(row)
+            .filter(|(role, cell)| **cell == "yes" && **role != "audit log");
         list.add(row[0].trim_matches('`'), allowed.map(|(role, _)| format!("for {role}")));
     }
-    for route in guide.lines().filter_map(|line| line.strip_prefix("- `GET /")) {
-        list.add(&format!("GET /{}", route.trim_end_matches('`')), ["without a key"]);
+    let items = guide.lines().filter_map(|line| line.strip_prefix("- `"));
+    for route in items.filter(|item| item.starts_with("GET /") || item.starts_with("POST /")) {
+        list.add(route.trim_end_matches('`'), ["without a key"]);
     }
     for (route, takes, gives) in ROUTES {
         // A missing route is found by the comparison of the lists.
