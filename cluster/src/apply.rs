@@ -300,6 +300,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::ResumeCheckpoint { name, id, attempt } => checkpoints::resume(state, name, id, *attempt),
         Command::SetStopBalancer { name, stop } => balancer::set(state, name, *stop),
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),
+        Command::RecordSweep { set, epoch, sweep } => grooms::record_sweep(state, set, *epoch, sweep),
         Command::FinishRotation { directory, revision } => rotations::finish(state, directory, *revision),
         Command::RecordDrill { name, event } => drills::record(state, name, event),
         Command::Follow(command) => followers::apply(state, command),

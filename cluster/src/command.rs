@@ -492,22 +492,14 @@ pub enum Command {
         /// The reason, for users; truncated to [`headwater_model::limits::PROBLEM_MAX_BYTES`].
         why: String,
     },
-    /// Logs an action before it is carried out.
-    BeginAudit {
-        /// The entry, still without an outcome.
-        entry: AuditEntry,
-    },
-    /// Logs the outcome of an action.
+    /// Logs an action before it is carried out, still without an outcome.
+    BeginAudit { entry: AuditEntry },
+    /// Adds the outcome to the entry with this token, and what the action has learned. `details` are known since level 6.
     EndAudit {
-        /// The token of the action's entry.
         token: u64,
-        /// The deployment, if it was not known before the action.
         deployment: Option<DeploymentName>,
-        /// The restore that the action began.
         restore: Option<u64>,
-        /// The outcome, for people.
         outcome: String,
-        /// The details, if the action has added to them. Since level 6.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         details: Option<Box<AuditDetails>>,
     },
@@ -699,4 +691,10 @@ pub enum Command {
     SaveTextPiece { id: u64, epoch: Epoch, piece: TextPiece },
     /// Records that the store has the audit records up to a position of the buffer, the last of them in this object.
     ConfirmAudit { through: u64, object: AuditLink },
+    /// Records how far the packs of a replica set are swept.
+    RecordSweep {
+        set: ReplicaSetId,
+        epoch: Epoch,
+        sweep: headwater_model::erasure::Sweep,
+    },
 }

@@ -29,9 +29,9 @@ use crate::user_actions::{self, ask_for};
 use crate::world::World;
 use crate::{bit_rot, copy, time, trace};
 
-const DAY_S: u32 = 86_400;
+pub(crate) const DAY_S: u32 = 86_400;
 /// The part of a day before its event, and the part after it: time for a snapshot, a failover, or a resync.
-const HALF: Duration = Duration::from_secs(12);
+pub(crate) const HALF: Duration = Duration::from_secs(12);
 /// The kinds of events. They come in a random order, and each comes before any repeats.
 const EVENTS: u32 = 10;
 /// By the default retention: up to which age snapshots are at most how far apart, in days. A tier takes the first snapshot of
@@ -159,16 +159,20 @@ pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violati
     costs::judge(&months).map_err(failed)
 }
 
-impl Calendar<'_> {
-    /// Repeats a request until it succeeds.
-    async fn ask<T: serde::de::DeserializeOwned>(&self, request: UserRequest) -> Result<T, Violation> {
-        for _ in 0..120 {
-            if let Some(answer) = ask_for(self.world, 0, request.clone()).await {
-                return Ok(answer);
-            }
-            sleep(Duration::from_secs(1)).await;
+/// Repeats a request until it succeeds.
+pub(crate) async fn ask<T: serde::de::DeserializeOwned>(world: &World, request: UserRequest) -> Result<T, Violation> {
+    for _ in 0..120 {
+        if let Some(answer) = ask_for(world, 0, request.clone()).await {
+            return Ok(answer);
         }
-        Err(failed(format!("no daemon has granted {request:?}")))
+        sleep(Duration::from_secs(1)).await;
+    }
+    Err(failed(format!("no daemon has granted {request:?}")))
+}
+
+impl Calendar<'_> {
+    async fn ask<T: serde::de::DeserializeOwned>(&self, request: UserRequest) -> Result<T, Violation> {
+        ask(self.world, request).await
     }
 
     fn take_costs(&self) -> Result<Costs, Violation> {

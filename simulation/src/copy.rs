@@ -68,10 +68,15 @@ fn keeps_all(draw: &Draw) -> bool {
     !is_skewed && (draw.short_window.is_none() || draw.seed.is_multiple_of(2))
 }
 
+/// For how long the copy keeps every snapshot.
+pub fn retention_days(draw: &Draw) -> u32 {
+    if keeps_all(draw) { 30 } else { 0 }
+}
+
 /// The setting of a daemon. In half of the seeds whose first store keeps nothing, neither does the copy, so that it is
 /// groomed all the time.
 pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
-    let days = if keeps_all(draw) { 30 } else { 0 };
+    let days = retention_days(draw);
     CopyTarget {
         name: "vault".to_owned(),
         uri: StoreUri::File("vault".into()),

@@ -230,6 +230,10 @@ impl Run {
                 },
                 count_max_age_ms: 60_000,
                 rest_ms: self.tuning.tend_seconds as i64 * 1000,
+                erasure_period_min_ms: match mutants::is(Mutant::NothingErased) {
+                    true => i64::MAX,
+                    false => headwater_model::erasure::PERIOD_MIN_MS,
+                },
             },
             // A repair would hide a head that is wrong from the oracles. The divergence drill requests comparisons.
             comparison_interval_s: 0,

@@ -36,6 +36,7 @@ pub mod disk;
 pub mod divergence;
 pub mod drill;
 pub mod entropy;
+pub mod erasure;
 pub mod failover;
 pub mod follow;
 pub mod http_client;

@@ -124,6 +124,9 @@ struct Flags {
     /// The same in a versioned bucket, with a retention of three months. It prints the costs of each month, which must not grow
     #[arg(long, group = "story", value_name = "DAYS")]
     costs: Option<u32>,
+    /// So many days of a quiet source. Its erased documents must leave store and copy in time. It prints the bytes written
+    #[arg(long, group = "story", value_name = "DAYS")]
+    erasure: Option<u32>,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -186,6 +189,10 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.set_back, Drill::SetBack),
         (flags.days.is_some(), Drill::Days(flags.days.unwrap_or_default())),
         (flags.costs.is_some(), Drill::Costs(flags.costs.unwrap_or_default())),
+        (
+            flags.erasure.is_some(),
+            Drill::Erasure(flags.erasure.unwrap_or_default()),
+        ),
     ];
     Arguments {
         from: seeds.start,

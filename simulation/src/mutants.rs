@@ -94,6 +94,8 @@ pub enum Mutant {
     MarkerLost,
     /// The saved listing of the packs is taken for the whole directory.
     SavedListingTakenForWhole,
+    /// Blocks and packs are rewritten only where that pays, as before 0.6.0.
+    NothingErased,
     /// A follower skips a document.
     StandbyLosesWrite,
     /// Daemons do not tell each other what they can do.
@@ -109,7 +111,7 @@ pub enum Mutant {
 }
 
 /// All mutants.
-pub const ALL: [Mutant; 47] = [
+pub const ALL: [Mutant; 48] = [
     Mutant::DiskForgetsFlush,
     Mutant::StoreOverwrites,
     Mutant::ListForgetsLast,
@@ -151,6 +153,7 @@ pub const ALL: [Mutant; 47] = [
     Mutant::WindowImageStale,
     Mutant::MarkerLost,
     Mutant::SavedListingTakenForWhole,
+    Mutant::NothingErased,
     Mutant::StandbyLosesWrite,
     Mutant::DaemonsHideAbilities,
     Mutant::AgentsHideAbilities,

@@ -81,6 +81,8 @@ pub enum Drill {
     Days(u32),
     /// The same, and no cost may grow.
     Costs(u32),
+    /// So many days of a quiet source, whose erased documents must leave the stores.
+    Erasure(u32),
 }
 
 /// The result of a run.
@@ -164,6 +166,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::SetBack) => " --set-back",
         Some(Drill::Days(days)) => &format!(" --days {days}"),
         Some(Drill::Costs(days)) => &format!(" --costs {days}"),
+        Some(Drill::Erasure(days)) => &format!(" --erasure {days}"),
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
@@ -231,6 +234,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
         Some(Drill::Days(_)) => calendar::adapt(&mut draw, calendar::Aim::Promises),
         Some(Drill::Costs(_)) => calendar::adapt(&mut draw, calendar::Aim::Costs),
+        Some(Drill::Erasure(_)) => crate::erasure::adapt(&mut draw),
         None if options.mode == Mode::Swarm => mixture::adapt(&mut draw),
         None => {}
     }
@@ -260,6 +264,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::SetBack) => set_back::drill(&world).await,
         Some(Drill::Days(days)) => calendar::drill(&world, days, calendar::Aim::Promises).await,
         Some(Drill::Costs(days)) => calendar::drill(&world, days, calendar::Aim::Costs).await,
+        Some(Drill::Erasure(days)) => crate::erasure::drill(&world, days).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

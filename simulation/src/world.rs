@@ -181,7 +181,7 @@ impl World {
                 set::lock(&ticking).tick();
             }
         });
-        if role == Role::ConfigServers {
+        if role == Role::ConfigServers || self.parts.draw.workload.rate == 0 {
             return;
         }
         let (parts, faults) = (self.parts.clone(), self.faults.clone());

@@ -430,6 +430,32 @@ fn every_promise_holds_for_a_year() {
     days_pass(2..3, 365);
 }
 
+fn erased_documents_leave(seed: u64, days: u32) {
+    let drill = Some(Drill::Erasure(days));
+    let outcomes = all(seed..seed + 1, Options { drill, ..SWARM });
+    none_failed(&outcomes);
+    for mark in ["erasure: the store was searched", "erasure: the copy was searched"] {
+        assert!(outcomes[0].summary.marks.contains_key(mark), "{mark}");
+    }
+}
+
+#[test]
+fn erased_documents_leave_store_and_copy_by_the_stated_time() {
+    erased_documents_leave(1, 22);
+}
+
+#[test]
+#[ignore = "takes many minutes"]
+fn erased_documents_leave_throughout_a_year() {
+    erased_documents_leave(2, 365);
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutant_of_erasure_is_found() {
+    is_found(Mutant::NothingErased, Some(Drill::Erasure(22)), "erased values");
+}
+
 #[test]
 #[ignore = "takes many minutes"]
 fn the_twelfth_month_costs_no_more_than_the_fourth() {

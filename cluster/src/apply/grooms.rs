@@ -1,5 +1,6 @@
 //! Grooms are requested, and condemn and remove packs.
 
+use headwater_model::erasure::Sweep;
 use headwater_model::{Epoch, ReplicaSetId, limits};
 
 use super::replica_sets::{self, check_epoch};
@@ -60,5 +61,11 @@ pub(crate) fn record_groom(state: &mut State, set: &ReplicaSetId, epoch: Epoch, 
             .map(|text| shorten(text, limits::PROBLEM_MAX_BYTES)),
         ..report.clone()
     });
+    Ok(Response::Done)
+}
+
+pub(crate) fn record_sweep(state: &mut State, set: &ReplicaSetId, epoch: Epoch, sweep: &Sweep) -> Answer {
+    check_epoch(set, replica_sets::find(state, set)?, epoch)?;
+    state.grooms.get_or_default(set).sweep = Some(sweep.clone());
     Ok(Response::Done)
 }

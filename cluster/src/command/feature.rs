@@ -3,6 +3,7 @@
 use headwater_model::{Feature, KeyRole};
 
 use super::Command;
+use super::copies::CopyCommand;
 use super::trash::TrashCommand;
 
 impl Command {
@@ -25,6 +26,8 @@ impl Command {
             Command::SetSchedule { retention, .. } => retention.feature().unwrap_or(Feature::Format2),
             Command::RecordMembers { .. } => Feature::SourceMembers,
             Command::SetHeadStop { .. } => Feature::HeadStops,
+            Command::Copy(CopyCommand::SetReach { reach: Some(reach), .. }) if reach.sweep.is_some() => Feature::Sweeps,
+            Command::RecordSweep { .. } => Feature::Sweeps,
             Command::Copy(_) => Feature::Copies,
             Command::AlertReached { .. } => Feature::AlertDelivery,
             Command::AskCheck { kind, .. } if kind.copy().is_some() => Feature::CopyChecks,

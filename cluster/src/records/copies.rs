@@ -1,5 +1,6 @@
 //! How far each second copy reaches. What a copy contains is in its own catalog.
 
+use headwater_model::erasure::Sweep;
 use headwater_model::{Incarnation, MasterKeyId, Optime, ReplicaSetId, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
@@ -62,4 +63,7 @@ pub struct Reach {
     /// Why the copy frees no space, if it has lately rejected a deletion. Since level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejection: Option<String>,
+    /// When all dead blocks were last removed. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<Sweep>,
 }

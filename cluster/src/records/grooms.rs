@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_model::erasure::Sweep;
 use serde::{Deserialize, Serialize};
 
 /// The grooms of one replica set.
@@ -16,6 +17,9 @@ pub struct Grooming {
     pub asked: Option<Asked>,
     /// The report of the last groom.
     pub last: Option<GroomReport>,
+    /// When all dead blocks were last removed. Since level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<Sweep>,
 }
 
 /// The request of a user for a groom.

@@ -265,6 +265,11 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             to_ms: 5,
         },
         confirm_audit(1),
+        Command::RecordSweep {
+            set: set(),
+            epoch: Epoch(1),
+            sweep: headwater_model::erasure::Sweep::counting_from(1),
+        },
         Command::FinishRotation {
             directory: deployment(),
             revision: 2,
@@ -370,10 +375,11 @@ fn name(command: &Command) -> &'static str {
         Command::FinishRotation { .. } => NAMES[82],
         Command::SaveTextPiece { .. } => NAMES[83],
         Command::ConfirmAudit { .. } => NAMES[84],
+        Command::RecordSweep { .. } => NAMES[85],
     }
 }
 
-pub const NAMES: [&str; 85] = [
+pub const NAMES: [&str; 86] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -459,4 +465,5 @@ pub const NAMES: [&str; 85] = [
     "FinishRotation",
     "SaveTextPiece",
     "ConfirmAudit",
+    "RecordSweep",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 29] = [
+const SINCE_0_2_0: [&str; 30] = [
     "AlertReached",
     "ConfirmAudit",
     "Copy",
@@ -31,6 +31,7 @@ const SINCE_0_2_0: [&str; 29] = [
     "RecordMembers",
     "RecordReadBack",
     "RecordSourceId",
+    "RecordSweep",
     "ReleaseHold",
     "ResumeRestore",
     "RewordAlert",

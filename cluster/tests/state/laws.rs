@@ -105,7 +105,7 @@ fn nothing_an_owner_may_say_is_accepted_from_a_former_one() {
             kinds.insert(name);
         }
     }
-    assert_eq!(kinds.len(), 19, "{kinds:?}");
+    assert_eq!(kinds.len(), 20, "{kinds:?}");
 }
 
 /// Checks what no command may ever break.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
+use headwater_backup::tasks::groom::due_sweep;
 use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
 use headwater_cluster::checkpoints::{self, ChosenExpiry};
 use headwater_cluster::retention::RetentionPlan;
@@ -180,6 +181,7 @@ impl Schedules {
             last: grooming.last.as_ref(),
             packs_bytes: set.repository.blocks().stats().stored_bytes,
             is_full: self.ctx.store_health.is_full(),
+            must_sweep: due_sweep(&self.ctx, &set.id).is_some(),
             now_ms: self.ctx.now_ms(),
         };
         let figures = when::figures(rules, &inputs);

@@ -12,6 +12,7 @@ use headwater_cluster::grooms::PACKS_PER_COMMAND;
 use headwater_cluster::integrity::Counts;
 use headwater_head::live_blocks::{LiveBlockMarker, visit};
 use headwater_head::{HeadError, Image};
+use headwater_model::erasure::Sweep;
 use headwater_model::{BlockId, Incarnation, limits};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::{ObjectMeta, StoreError, unless_immutable};
@@ -64,6 +65,8 @@ pub struct Maintained {
     pub healed: Vec<String>,
     /// What was read.
     pub counts: Counts,
+    /// The new record of the sweep, if the groom has advanced one.
+    pub sweep: Option<Sweep>,
 }
 
 /// The share of the stored objects that a scrub reads. The name of an object gives it a *turn*: one day of each cycle.
@@ -167,11 +170,13 @@ impl Pair {
     }
 
     /// Completes these images from the first store, deletes all others, and empties the packs that are
-    /// mostly dead. While an image stays damaged, no block is known to be dead.
+    /// mostly dead, or that a `sweep` takes. While an image stays damaged, no block is known to be dead.
     pub async fn groom(
         &self,
         images: &[ImageRef],
         thresholds: Thresholds,
+        sweep: Option<&Sweep>,
+        now_ms: i64,
         done: &mut Maintained,
     ) -> Result<(), HeadError> {
         let store = self.copy.blocks();
@@ -208,15 +213,16 @@ impl Pair {
         }
 
         done.condemned = store.damaged_packs();
-        let plan = groom::plan(&scan.weigh().await?, thresholds);
+        let (plan, swept) = groom::plan_with(&scan.weigh().await?, thresholds, sweep, now_ms);
         for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
             match scan.condemn(&batch).await {
                 // The packs so far make room for the next groom.
-                Err(StoreError::Full(_)) if !done.condemned.is_empty() => break,
+                Err(StoreError::Full(_)) if !done.condemned.is_empty() => return Ok(()),
                 moved => _ = moved?,
             }
             done.condemned.extend(batch.into_iter().map(|pack| pack.key));
         }
+        done.sweep = swept;
         Ok(())
     }
 

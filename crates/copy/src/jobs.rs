@@ -6,6 +6,7 @@ use headwater_cluster::State;
 use headwater_cluster::copies::Reach;
 use headwater_cluster::integrity::CheckKind;
 use headwater_head::HeadError;
+use headwater_model::erasure::Sweep;
 use headwater_model::{Epoch, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::{Location, Purpose};
@@ -113,10 +114,12 @@ impl Job {
         set: ReplicaSetId,
         reach: Reach,
         check: Option<AskedCheck>,
+        sweep: Option<Sweep>,
     ) -> Result<Maintained, String> {
         let tuning = &self.ctx.tuning;
         let state = &self.published.state;
         let now_ms = self.ctx.now_ms();
+        let expiry_time_ms = self.ctx.expiry_time_ms();
         let day_after = |at_ms: i64| (at_ms / DAY_MS + 1) as u64;
         let days = day_after(reach.maintained_ms.unwrap_or(now_ms))..day_after(now_ms);
         let share = if check.as_ref().is_some_and(|check| check.full) {
@@ -132,7 +135,14 @@ impl Job {
             let mut done = Maintained::default();
             oplog::trim(&pair.copy, state, reach.aged_ms.unwrap_or(0)).await?;
             let damaged = pair.scrub(&share, &mut done).await?;
-            pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
+            pair.groom(
+                &images,
+                tuning.groom.thresholds,
+                sweep.as_ref(),
+                expiry_time_ms,
+                &mut done,
+            )
+            .await?;
             done.condemned.extend(damaged);
             if done.damage.is_empty() && self.ctx.control.state().has(Feature::SavedListings) {
                 pair.copy.blocks().save_listing(&done.condemned).await?;

@@ -16,6 +16,7 @@ use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use headwater_cluster::copies::{CopyCommand, Reach};
 use headwater_cluster::{Command, expiry_time};
+use headwater_model::erasure::Sweep;
 use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
@@ -541,6 +542,20 @@ impl Writer {
         queue
     }
 
+    /// The record of a replica set whose next groom must [sweep](headwater_model::erasure). That is within a day of its turn.
+    fn due_sweep(&mut self, set: &ReplicaSetId) -> Option<Sweep> {
+        let now_ms = self.ctx.expiry_time_ms();
+        let period = self.ctx.erasure_period(self.target.retention);
+        let may_sweep = !self.health.is_full();
+        if !self.ctx.control.state().has(Feature::Sweeps) {
+            return None;
+        }
+
+        let progress = self.progress(set);
+        let sweep = progress.reach.sweep.get_or_insert_with(|| Sweep::counting_from(now_ms));
+        (may_sweep && sweep.is_due(period, &set.to_string(), now_ms)).then(|| sweep.clone())
+    }
+
     /// Starts the job that has been due longest.
     async fn next_job(&mut self, first: &Contents) -> Result<Option<Running>, StoreError> {
         let checks = self.asked_checks().await?;
@@ -559,7 +574,12 @@ impl Writer {
         let work = match waiting {
             Waiting::Copying(group, later) => job.copy(group, later).map(Done::Copied).boxed_local(),
             Waiting::Maintenance(check) => job
-                .maintain(set.clone(), self.progress(&set).reach.clone(), check)
+                .maintain(
+                    set.clone(),
+                    self.progress(&set).reach.clone(),
+                    check,
+                    self.due_sweep(&set),
+                )
                 .map(Done::Maintained)
                 .boxed_local(),
         };
@@ -585,7 +605,9 @@ impl Writer {
                 progress.maintenance = LastTurn::ended(now_ms, None);
                 progress.reach.maintained_ms = Some(now_ms);
                 progress.reach.damage = done.damage.into_iter().next_back();
-                progress.has_changed = false;
+                // An unfinished sweep goes on after the short rest.
+                progress.has_changed = done.sweep.as_ref().is_some_and(|sweep| sweep.last_pack.is_some());
+                progress.reach.sweep = done.sweep.or(progress.reach.sweep.take());
 
                 let grooming = self.catalog.contents.state.grooms.get_or_default(set);
                 grooming.condemned.extend(done.condemned);

@@ -76,6 +76,8 @@ pub struct Collection {
     pub(crate) untrimmed_states: Vec<Collection>,
     /// What the last compaction found, so that the next does not repeat its work.
     pub(crate) compaction_memo: CompactionMemo,
+    /// Whether its turn to erase has come, and no compaction has taken that yet.
+    pub(crate) has_erasure_turn: bool,
     /// How many layers it had when it was opened or last cleared. A replay compacts only the layers above these, so that
     /// it does not copy the image into its scratch space.
     pub(crate) inherited_layers: usize,
@@ -214,6 +216,7 @@ impl Collection {
             untrimmed_states: Vec::new(),
             lost_subtrees: None,
             compaction_memo: CompactionMemo::default(),
+            has_erasure_turn: false,
         }
     }
 
@@ -282,6 +285,11 @@ impl Collection {
     /// Whether it is one plain layer. Only then are [`Collection::documents`] and [`Collection::bytes`] exact.
     pub fn is_settled(&self) -> bool {
         self.frozen.is_empty() && self.active.is_empty() && stack_is_settled(&self.layers)
+    }
+
+    /// Whether it must be compacted so that deleted data leaves. One plain layer has none.
+    pub(crate) fn awaits_erasure(&self) -> bool {
+        self.has_erasure_turn && !stack_is_settled(&self.layers)
     }
 
     /// Documents in the bottom layer.

@@ -55,6 +55,8 @@ pub struct CompactionJob {
 enum Scope {
     /// All, at any cost.
     Forced,
+    /// The same, so that deleted data leaves. Unlike a forced job, it gives way to damage.
+    Erasing,
     /// All if that is cheap, and otherwise a tier. See [`CompactionMemo`] for the fields.
     ByCost { survey_threshold: u64, stuck_layers: usize },
     /// The layers from the index `from` up.
@@ -76,6 +78,8 @@ pub struct CompactionResult {
     pub(crate) after: Option<Vec<Layer>>,
     /// See [`CompactionMemo::survey_threshold`]; `None` if a full compaction was not considered.
     survey_threshold: Option<u64>,
+    /// Whether the job was the collection's turn to erase.
+    pub(crate) was_erasing: bool,
     /// Whether `before` is a tier that cannot be merged; see [`CompactionMemo::stuck_layers`].
     is_stuck: bool,
     /// Documents that the oplog changes but that were never read. The compaction drops their changes.
@@ -137,8 +141,12 @@ pub struct MissingDocument {
 
 impl CompactionJob {
     /// A compaction if it is worth its cost; `None` if there is nothing to gain, or nothing changed since the last
-    /// survey.
+    /// survey. On the collection's turn to erase, the cost does not count.
     pub(crate) fn by_cost(collection: &Collection) -> Option<CompactionJob> {
+        if collection.awaits_erasure() {
+            return Some(CompactionJob::of(collection, Scope::Erasing));
+        }
+
         let memo = collection.compaction_memo;
         if stack_is_settled(&collection.layers) || memo.is_idle_at(collection.layers.len()) {
             return None;
@@ -191,15 +199,21 @@ impl CompactionJob {
         collection.layers.iter().rposition(is_newest).map_or(0, |at| at + 1)
     }
 
+    /// Whether it is the collection's turn to erase.
+    pub fn is_erasing(&self) -> bool {
+        self.scope == Scope::Erasing
+    }
+
     /// The collection to compact.
     pub fn collection(&self) -> CollectionUuid {
         self.collection
     }
 
     /// Divides jobs into batches that run together: many small collections, or a large one. The deepest stacks come first, so
-    /// that a caller who takes only the first batch each time lets none grow without limit.
+    /// that a caller who takes only the first batch each time lets none grow without limit. Before them come turns to erase, which are
+    /// rare, and would never be the deepest on a busy head.
     pub fn batches(mut jobs: Vec<CompactionJob>) -> impl Iterator<Item = Vec<CompactionJob>> {
-        jobs.sort_by_key(|job| std::cmp::Reverse(job.layers.len()));
+        jobs.sort_by_key(|job| (!job.is_erasing(), std::cmp::Reverse(job.layers.len())));
         let mut jobs = jobs.into_iter().peekable();
         let size = |job: &CompactionJob| job.layers.iter().map(|layer| layer.root.bytes).sum::<u64>();
 
@@ -222,6 +236,11 @@ impl CompactionJob {
             let outcome = match self.compact(&blocks).await {
                 // A lost block must not stop the head. The layers stay until its range was read from the source again.
                 Err(error) if error.is_loss() && self.scope != Scope::Forced => Outcome::Unchanged,
+                // Nor must any other fault of the data that only this job would meet. It would fail again after every restart.
+                Err(error) if self.scope == Scope::Erasing && !matches!(error, HeadError::Store(_)) => {
+                    tracing::warn!(collection = %self.collection, %error, "deleted data stays until the next turn");
+                    Outcome::Unchanged
+                }
                 outcome => outcome?,
             };
             Ok(self.result_of(outcome))
@@ -246,6 +265,7 @@ impl CompactionJob {
             rests_on: None,
             after: None,
             survey_threshold,
+            was_erasing: self.scope == Scope::Erasing,
             is_stuck: matches!(outcome, Outcome::Stuck { .. }),
             missing: Vec::new(),
         };
@@ -268,7 +288,7 @@ impl CompactionJob {
         let from = match self.scope {
             Scope::Tier { from } => Some(from),
             Scope::ByCost { stuck_layers, .. } => due_tier_start(&self.layers, stuck_layers),
-            Scope::Forced => None,
+            Scope::Forced | Scope::Erasing => None,
         };
         let Some(from) = from else {
             return Ok(Outcome::Unchanged);

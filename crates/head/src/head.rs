@@ -5,6 +5,7 @@ mod coverage;
 mod derived;
 mod doubts;
 mod effects;
+mod erasure;
 mod fork;
 mod jobs;
 mod repairs;
@@ -90,6 +91,7 @@ pub struct Head {
     derived: BTreeSet<CollectionUuid>,
     /// See [`Image::notes`].
     notes: Option<String>,
+    erasure: erasure::Turns,
     /// Which collections users empty on purpose; see [`Head::expect_purges`].
     purges: Option<Purges>,
     /// The memory of all tables together; see [`Head::memtable_bytes`].
@@ -142,6 +144,7 @@ impl Head {
             live: Live::default(),
             derived: BTreeSet::new(),
             notes: None,
+            erasure: erasure::Turns::default(),
             purges: None,
             memory: 0,
             last_generation: 0,
@@ -181,6 +184,7 @@ impl Head {
         }
         head.derived = image.derived;
         head.notes = image.notes;
+        head.erasure = erasure::Turns::done_until(image.erased_until_ms);
         let open_entries = image::read_entries(&head.blocks, image.open_transactions.as_ref()).await?;
         head.interpreter = Interpreter::resume(head.interpreter.version(), open_entries)?;
 

@@ -54,6 +54,9 @@ pub struct Image {
     pub derived: BTreeSet<CollectionUuid>,
     /// What the watch for losses remembers of the entries up to here. No restore reads it, and releases before 0.6.0 ignore it.
     pub notes: Option<String>,
+    /// Up to which time all collections have had their [turns to erase](headwater_model::erasure), in milliseconds since 1970.
+    /// Releases before 0.6.0 ignore it.
+    pub erased_until_ms: Option<i64>,
 }
 
 /// Counts of an image's content. A collection of several layers adds its running count. Before feature level 3 images had
@@ -93,6 +96,8 @@ struct StoredImage {
     derived: BTreeSet<CollectionUuid>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     notes: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    erased_until_ms: Option<i64>,
 }
 
 impl Image {
@@ -114,6 +119,7 @@ impl Image {
             filter: self.filter.clone(),
             derived: self.derived.clone(),
             notes: self.notes.clone(),
+            erased_until_ms: self.erased_until_ms,
         };
         bson::serialize_to_vec(&stored).map_err(|error| HeadError::Image(error.to_string()))
     }
@@ -148,6 +154,7 @@ impl Image {
             filter: stored.filter,
             derived: stored.derived,
             notes: stored.notes,
+            erased_until_ms: stored.erased_until_ms,
         })
     }
 }
@@ -255,6 +262,7 @@ mod tests {
             filter: Default::default(),
             derived: BTreeSet::new(),
             notes: None,
+            erased_until_ms: None,
         }
     }
 

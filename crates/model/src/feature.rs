@@ -167,6 +167,7 @@ features! {
         Floor: "The control state has a least retention and may require encryption.",
         StoredAudit: "Audit entries have details and an address, the store keeps them, and the role `auditor` reads them.",
         SignIn: "A key can belong to a person who has signed in through an identity provider.",
+        Sweeps: "The control state records when the packs of each store were last rewritten for their dead blocks.",
     }
 }
 

@@ -10,6 +10,7 @@ pub mod audit;
 pub mod backup_state;
 pub mod clock_step;
 pub mod driver_error;
+pub mod erasure;
 pub mod eviction;
 pub mod feature;
 pub mod ids;

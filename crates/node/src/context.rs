@@ -1,11 +1,14 @@
 //! The parts of a node that everything on it needs.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use headwater_cluster::alerts::GivenSource;
+use headwater_cluster::alerts::{Directory, GivenSource};
 use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
 use headwater_host::memory_pool::MemoryPool;
+use headwater_model::erasure::ErasurePeriod;
+use headwater_model::retention::Retention;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::memory::MemoryObjects;
@@ -122,6 +125,26 @@ impl NodeContext {
         self.objects.bills_requests(layout::MARKERS) && !self.store_health.is_full()
     }
 
+    /// The time between two turns to erase, for backups with this retention.
+    pub fn erasure_period(&self, retention: Retention) -> ErasurePeriod {
+        ErasurePeriod::of(retention, self.tuning.groom.erasure_period_min_ms)
+    }
+
+    /// Whether the first store is full, or would be short of space with so many further bytes. Work that only erases then waits,
+    /// since it needs space before it frees any.
+    pub fn lacks_space_for(&self, bytes: u64) -> bool {
+        let store = self.tuning.store_uris.0.strip_prefix("file:").map(Path::new);
+        let directories = self
+            .tuning
+            .directories
+            .0
+            .as_ref()
+            .map(|measure| measure())
+            .unwrap_or_default();
+        let percent = self.tuning.thresholds.free_space_percent;
+        self.store_health.is_full() || store.is_some_and(|store| would_be_low(&directories, store, bytes, percent))
+    }
+
     /// Fails if there is no such deployment.
     pub fn known(&self, name: &DeploymentName) -> Result<(), RequestError> {
         if self.control.state().deployments.contains_key(name) {
@@ -151,5 +174,32 @@ impl NodeContext {
             }
         };
         Err(RequestError::new(RequestErrorKind::Conflict, message))
+    }
+}
+
+/// Whether the file system of `store` would have less than `percent` free. It is that of the innermost directory around it.
+fn would_be_low(directories: &[Directory], store: &Path, bytes: u64, percent: u64) -> bool {
+    let around = directories
+        .iter()
+        .filter(|directory| store.starts_with(&directory.path));
+    let innermost = around.max_by_key(|directory| directory.path.len());
+    innermost
+        .is_some_and(|directory| directory.free_bytes < bytes.saturating_add(directory.total_bytes / 100 * percent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_file_system_of_the_store_decides_whether_a_rewrite_fits() {
+        let directories = [("/node", 10), ("/node/volume", 300)].map(|(path, free_bytes)| Directory {
+            path: path.to_owned(),
+            free_bytes,
+            total_bytes: 1000,
+        });
+        let is_low = |store: &str, bytes| would_be_low(&directories, Path::new(store), bytes, 10);
+        assert!(is_low("/node/store", 0));
+        assert!(!is_low("/node/volume", 200) && is_low("/node/volume", 201));
     }
 }

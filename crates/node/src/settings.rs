@@ -9,7 +9,7 @@ use headwater_cluster::placement::NodeTimeouts;
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{NodeId, Program};
 use headwater_model::retention::Floor;
-use headwater_model::{StoreUri, limits};
+use headwater_model::{StoreUri, erasure, limits};
 use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::mongodb::BackingSet;
 use headwater_store::oplog_store::MergeSettings;
@@ -192,6 +192,8 @@ pub struct GroomRules {
     pub count_max_age_ms: i64,
     /// The least time between two grooms, in milliseconds, also after one that failed.
     pub rest_ms: i64,
+    /// The least time between two rewrites that only [erase](headwater_model::erasure), in milliseconds.
+    pub erasure_period_min_ms: i64,
 }
 
 impl Default for GroomRules {
@@ -201,6 +203,7 @@ impl Default for GroomRules {
             thresholds: groom::Thresholds::default(),
             count_max_age_ms: 3 * 86_400_000,
             rest_ms: 3_600_000,
+            erasure_period_min_ms: erasure::PERIOD_MIN_MS,
         }
     }
 }

@@ -18,7 +18,9 @@ use std::time::Duration;
 
 use headwater_cluster::grooms::{Asked, Grooming, PACKS_PER_COMMAND};
 use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
-use headwater_model::{Incarnation, Phase, limits};
+use headwater_model::erasure::Sweep;
+use headwater_model::{Feature, Incarnation, Phase, ReplicaSetId, limits};
+use headwater_node::context::NodeContext;
 use headwater_node::history;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
@@ -151,6 +153,7 @@ impl GroomActor {
                     .and_then(|grooming| grooming.last.as_ref()),
                 packs_bytes: self.set.repository.blocks().known_bytes(),
                 is_full: self.set.ctx.store_health.is_full(),
+                must_sweep: due_sweep(&self.set.ctx, &self.set.id).is_some(),
                 now_ms: self.set.ctx.now_ms(),
             },
         )
@@ -200,6 +203,26 @@ impl GroomActor {
     }
 }
 
+/// The record of a replica set whose next groom must [sweep](headwater_model::erasure).
+pub fn due_sweep(ctx: &NodeContext, set: &ReplicaSetId) -> Option<Sweep> {
+    let state = ctx.control.state();
+    let sweep = state.grooms.get(set)?.sweep.as_ref()?;
+    let period = ctx.erasure_period(state.deployments.get(set.deployment())?.schedule.retention);
+
+    let is_due = sweep.is_due(period, &set.to_string(), ctx.expiry_time_ms());
+    (is_due && !ctx.lacks_space_for(limits::PACK_TARGET_BYTES as u64)).then(|| sweep.clone())
+}
+
+async fn record_sweep(set: &ReplicaSetContext, record: &ReplicaSet, sweep: Sweep) -> Result<(), WorkError> {
+    let command = Command::RecordSweep {
+        set: set.id.clone(),
+        epoch: record.epoch,
+        sweep,
+    };
+    submit(&set.ctx.control, command).await?;
+    Ok(())
+}
+
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
 pub async fn delete_condemned(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), WorkError> {
     if !history::agrees(&set.ctx, history::RECENT).await? {
@@ -228,6 +251,14 @@ impl Work for GroomActor {
         let is_asked_now = asked.is_some() && record.phase == Phase::Complete;
         if now < self.next_round && !is_asked_now {
             return Ok(NextStep::After(self.next_round - now));
+        }
+
+        let has_sweep = state
+            .grooms
+            .get(&self.set.id)
+            .is_some_and(|grooming| grooming.sweep.is_some());
+        if !has_sweep && state.has(Feature::Sweeps) {
+            record_sweep(&self.set, &record, Sweep::counting_from(self.set.ctx.expiry_time_ms())).await?;
         }
 
         self.remove_condemned(&state, &record).await?;

@@ -29,6 +29,9 @@ use crate::replica_set::live_status::AgentReport;
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
 const CAPPED_SLACK_PERCENT: u64 = 50;
 
+/// How often collections get their turns to erase, by the expiry time. Each look goes through all of them.
+const ERASURE_TURNS_EVERY_MS: u64 = 600_000;
+
 /// A head with its background work, which ends with it. Work that panics or hangs fails the head.
 pub struct HeadStore {
     set: Arc<ReplicaSetContext>,
@@ -52,6 +55,8 @@ pub struct HeadStore {
     last_snapshot_attempt: Option<(String, u64)>,
     /// The position of the last image that was written of this head, published or not.
     pub last_image_at: Option<Optime>,
+    /// When turns to erase were last given.
+    erasure_turns_ms: Option<i64>,
 }
 
 type Running<T> = Task<Result<T, HeadError>>;
@@ -102,6 +107,7 @@ impl HeadStore {
             written_at_last_snapshot,
             last_snapshot_attempt: None,
             last_image_at: None,
+            erasure_turns_ms: None,
         }
     }
 
@@ -154,6 +160,36 @@ impl HeadStore {
         Ok(())
     }
 
+    /// Lets the next compactions erase deleted data, in the collections whose turn has come. Cheap if it is called often.
+    pub fn give_erasure_turns(&mut self) {
+        let ctx = &self.set.ctx;
+        let now_ms = ctx.expiry_time_ms();
+        if self
+            .erasure_turns_ms
+            .is_some_and(|last_ms| last_ms.abs_diff(now_ms) < ERASURE_TURNS_EVERY_MS)
+        {
+            return;
+        }
+        self.erasure_turns_ms = Some(now_ms);
+
+        let state = ctx.control.state();
+        if let Some(deployment) = state.deployments.get(self.set.id.deployment()) {
+            self.head
+                .give_erasure_turns(ctx.erasure_period(deployment.schedule.retention), now_ms);
+        }
+        let Some(raw_bytes) = self.head.bytes_awaiting_erasure() else {
+            return;
+        };
+
+        // At worst every block is written again, compressed as well as the others are.
+        let packs = self.set.repository.blocks().stats();
+        let bytes = raw_bytes / (packs.raw_bytes / packs.stored_bytes.max(1)).max(1);
+        if ctx.lacks_space_for(bytes) {
+            tracing::warn!(set = %self.set.id, bytes, "deleted data stays, since the store lacks the space for a rewrite");
+            self.head.postpone_erasure();
+        }
+    }
+
     /// Whether a flush or a compaction runs.
     pub fn is_busy(&self) -> bool {
         self.flush.is_some() || !self.compactions.is_empty()
@@ -183,14 +219,20 @@ impl HeadStore {
         tracing::debug!("compaction begins");
         let blocks = blocks(&self.set);
         let to_run = jobs.clone();
+        let is_erasing = jobs.iter().any(CompactionJob::is_erasing);
+        let packs = self.set.repository.blocks().clone();
         let task = self.set.ctx.host.spawn_watched(async move {
             let done = stream::iter(to_run)
                 .map(move |job| job.run(blocks.clone()))
                 .buffered(limits::COLLECTIONS_AT_ONCE)
                 .try_collect()
-                .await;
+                .await?;
+            if is_erasing {
+                // The blocks of the next image die soon. If they shared a pack with these, the next sweep would copy that.
+                packs.flush().await?;
+            }
             tracing::debug!("compaction ended");
-            done
+            Ok(done)
         });
 
         self.compactions.push(Compaction {

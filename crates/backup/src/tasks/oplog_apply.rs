@@ -574,6 +574,7 @@ impl Work for OplogApplyActor {
 
         let applied = self.head.head.applied();
         self.set.live_status.set_applied(self.head.incarnation, applied);
+        self.head.give_erasure_turns();
         self.head.flush_if_needed().await?;
         self.report_missing();
         self.recover_filter().await?;

@@ -1,7 +1,7 @@
 //! Decides whether a full compaction is worth its cost. The first rule that applies wins:
 //!
 //! 1. The changes are large, or the bottom layer is not plain: yes, without a survey.
-//! 2. The job is forced: yes.
+//! 2. The job is forced, or must erase: yes.
 //! 3. The changes have not outgrown the survey threshold: no.
 //! 4. The stack is too deep and has stuck layers: yes.
 //! 5. Otherwise yes if the survey finds few enough bytes to rewrite.
@@ -41,7 +41,7 @@ impl CompactionJob {
 
     /// How many bytes of the bottom layer a full compaction may rewrite, by rules 2 to 5; `None` if no survey is due.
     pub(super) fn rewrite_budget(&self) -> Option<u64> {
-        if self.scope == Scope::Forced {
+        if matches!(self.scope, Scope::Forced | Scope::Erasing) {
             return Some(u64::MAX);
         }
         if let Scope::ByCost {

@@ -111,6 +111,7 @@ impl Head {
         };
 
         collection.compaction_memo.update(&done, at);
+        collection.has_erasure_turn &= !done.was_erasing;
         let Some(after) = done.after else {
             return Vec::new();
         };
@@ -164,6 +165,7 @@ impl Head {
                 filter: self.filter.clone(),
                 derived: self.derived.clone(),
                 notes: self.notes.clone(),
+                erased_until_ms: self.erased_until_ms(),
             },
         })
     }

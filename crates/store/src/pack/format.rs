@@ -217,6 +217,11 @@ pub fn pack_len(entries: &[Entry]) -> u64 {
     blocks_end + (entries.len() * ENTRY + TAIL) as u64
 }
 
+/// The bytes of a pack with so many blocks that belong to none of them.
+pub(super) fn overhead(blocks: u64) -> u64 {
+    (OPENING.len() + TAIL) as u64 + blocks * ENTRY as u64
+}
+
 /// The last bytes of a pack, its checksum, by which a copy of it is recognised.
 pub fn fingerprint(pack: &[u8]) -> &[u8] {
     &pack[pack.len().saturating_sub(CHECKSUM)..]

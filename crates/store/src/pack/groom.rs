@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_model::erasure::Sweep;
 use headwater_model::{BlockId, limits};
 
 pub use super::live_blocks::PackWeight;
@@ -35,6 +36,11 @@ pub struct Thresholds {
 
 /// Fewer small packs than this are not merged.
 const SMALL_AT_LEAST: usize = 16;
+
+/// One groom of a sweep copies at most this part of all living bytes. With an hour between grooms, a sweep takes up to a day.
+const SWEPT_PART: u64 = 24;
+/// This much is copied in any case, so a small replica set needs only one groom.
+const SWEPT_MIN_BYTES: u64 = 1 << 30;
 
 impl Thresholds {
     /// Removes all dead blocks. 97 per cent and not 100, because the index of a pack counts as dead too.
@@ -75,6 +81,52 @@ pub struct GroomPlan {
 
 /// Selects the packs to delete.
 pub fn plan(weights: &[PackWeight], thresholds: Thresholds) -> GroomPlan {
+    plan_including(weights, thresholds, &BTreeSet::new())
+}
+
+/// Like [`plan`], with the next part of a sweep if one is due. Also returns its record for when all these packs are condemned.
+pub fn plan_with(
+    weights: &[PackWeight],
+    thresholds: Thresholds,
+    sweep: Option<&Sweep>,
+    now_ms: i64,
+) -> (GroomPlan, Option<Sweep>) {
+    let Some(sweep) = sweep else {
+        return (plan(weights, thresholds), None);
+    };
+
+    // Later packs wait for the next turn, or the sweep of a busy replica set would never end.
+    let newest = || weights.iter().map(|pack| pack.key.clone()).max();
+    let last_pack = sweep.last_pack.clone().or_else(newest);
+    let has_dead_block = |pack: &PackWeight| pack.dead_bytes > format::overhead(pack.living_blocks);
+    let is_swept = |pack: &&PackWeight| Some(&pack.key) <= last_pack.as_ref() && has_dead_block(pack);
+
+    let living_bytes: u64 = weights.iter().map(|pack| pack.living_bytes).sum();
+    let mut budget = (living_bytes / SWEPT_PART).max(SWEPT_MIN_BYTES);
+    let mut chosen = BTreeSet::new();
+    let mut is_unfinished = false;
+    for pack in weights.iter().filter(is_swept) {
+        if budget == 0 {
+            is_unfinished = true;
+            break;
+        }
+        budget = budget.saturating_sub(pack.living_bytes);
+        chosen.insert(pack.number);
+    }
+
+    let next = Sweep {
+        since_ms: if sweep.last_pack.is_some() {
+            sweep.since_ms
+        } else {
+            now_ms
+        },
+        last_pack: if is_unfinished { last_pack } else { None },
+    };
+    (plan_including(weights, thresholds, &chosen), Some(next))
+}
+
+/// Selects the packs with these numbers, and those that are worth it.
+fn plan_including(weights: &[PackWeight], thresholds: Thresholds, numbers: &BTreeSet<u32>) -> GroomPlan {
     let living_bytes = weights.iter().map(|pack| pack.living_bytes).sum();
     let dead_bytes: u64 = weights.iter().map(|pack| pack.dead_bytes).sum();
 
@@ -83,7 +135,8 @@ pub fn plan(weights: &[PackWeight], thresholds: Thresholds) -> GroomPlan {
     let many_small = weights.iter().filter(|pack| is_small(pack)).count() >= SMALL_AT_LEAST;
     let is_worth_rewriting = |pack: &&PackWeight| {
         let mostly_dead = pack.living_blocks == 0 || pack.living_bytes * 100 < size(pack) * thresholds.living_percent;
-        (mostly_dead && dead_bytes >= thresholds.dead_min_bytes) || (many_small && is_small(pack))
+        let pays = (mostly_dead && dead_bytes >= thresholds.dead_min_bytes) || (many_small && is_small(pack));
+        pays || numbers.contains(&pack.number)
     };
 
     let mut packs: Vec<PackWeight> = weights.iter().filter(is_worth_rewriting).cloned().collect();
@@ -324,6 +377,29 @@ mod tests {
             living_blocks: living_bytes,
             dead_bytes,
         }
+    }
+
+    #[test]
+    fn a_sweep_takes_every_pack_with_a_dead_block_in_parts_and_ends() {
+        let weight = |number: u32, dead_bytes| PackWeight {
+            key: format!("p{number:03}"),
+            living_blocks: 10,
+            ..pack(number, SWEPT_MIN_BYTES / 2, format::overhead(10) + dead_bytes)
+        };
+        let mut weights = Vec::from_iter((0..10).map(|number| weight(number, u64::from(number % 2))));
+        assert!(plan(&weights, Thresholds::default()).packs.is_empty());
+
+        let mut sweep = Sweep::counting_from(1);
+        for (now_ms, expected) in [(5, &[1, 3][..]), (6, &[5, 7]), (7, &[9])] {
+            let (plan, next) = plan_with(&weights, Thresholds::default(), Some(&sweep), now_ms);
+            assert_eq!(Vec::from_iter(numbers(&plan.packs)), expected);
+
+            // The blocks of a busy replica set die in the new packs too.
+            weights.retain(|pack| !expected.contains(&pack.number));
+            weights.push(weight(100 + now_ms as u32, 1));
+            sweep = next.unwrap();
+        }
+        assert_eq!(sweep, Sweep::counting_from(5));
     }
 
     #[test]

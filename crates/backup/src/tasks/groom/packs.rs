@@ -27,7 +27,7 @@ use headwater_store::pack::groom::{self, GroomPlan, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
 use super::marks::{mark_needed, mark_window_images};
-use super::report_removed;
+use super::{due_sweep, record_sweep, report_removed};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
 
@@ -50,6 +50,8 @@ pub async fn groom(
     report.bytes_before = store.known_bytes();
     report.bytes_after = report.bytes_before;
 
+    // A block that dies after this time may still be counted as live.
+    let began_ms = set.ctx.expiry_time_ms();
     require_agreement(&set.ctx).await?;
     let scan = store.begin_live_scan().await?;
     let mut scan = scan.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
@@ -78,7 +80,8 @@ pub async fn groom(
     let window_bytes = Box::pin(mark_window_images(set, &mut scan, window_images, report.dry_run)).await?;
     let has_budget = set.state()?.has(Feature::WindowImageBudget);
     let stored = store.stored_size().await?;
-    let plan = groom::plan(&scan.weigh().await?, thresholds);
+    let sweep = due_sweep(&set.ctx, &set.id);
+    let (plan, swept) = groom::plan_with(&scan.weigh().await?, thresholds, sweep.as_ref(), began_ms);
 
     (report.packs, report.bytes_before) = stored;
     report.bytes_after = report.bytes_before;
@@ -91,7 +94,12 @@ pub async fn groom(
         report.bytes_after = report.bytes_before.saturating_sub(plan.freed_bytes);
         return Ok(());
     }
-    carry_out(set, record, &scan, &plan, report).await
+
+    carry_out(set, record, &scan, &plan, report).await?;
+    match swept {
+        Some(sweep) => record_sweep(set, record, sweep).await,
+        None => Ok(()),
+    }
 }
 
 /// Empties and deletes the packs of a plan, batch by batch. Any request may fail, so the report follows each one that succeeds.

@@ -12,6 +12,8 @@ use headwater_node::settings::GroomRules;
 /// The rest between two grooms of a full store. The backup stands still, and a snapshot may have expired meanwhile.
 const FULL_REST_MS: i64 = 300_000;
 
+const SWEEP: &str = "it is time to erase all deleted data, as once in each longest retention";
+
 /// The facts for a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct GroomInputs<'a> {
@@ -23,6 +25,8 @@ pub struct GroomInputs<'a> {
     pub packs_bytes: u64,
     /// Whether the store is full.
     pub is_full: bool,
+    /// Whether it is the turn of all dead blocks to go, however few they are.
+    pub must_sweep: bool,
     /// The present time in milliseconds since 1970.
     pub now_ms: i64,
 }
@@ -83,7 +87,9 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
 
     let dead_min_bytes = rules.thresholds.dead_min_bytes;
     let Some(last) = inputs.last else {
-        return if inputs.packs_bytes > dead_min_bytes {
+        return if inputs.must_sweep {
+            run(SWEEP)
+        } else if inputs.packs_bytes > dead_min_bytes {
             run("unused data was never counted")
         } else {
             wait(format!(
@@ -113,6 +119,9 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
 
     if last.error.is_some() {
         return run("the last one failed");
+    }
+    if inputs.must_sweep {
+        return run(SWEEP);
     }
     if !(0..rules.count_max_age_ms).contains(&age_ms) {
         return run("the last count is too old");
@@ -161,6 +170,7 @@ mod tests {
             last,
             packs_bytes,
             is_full: false,
+            must_sweep: false,
             now_ms,
         };
         match decide(&rules, &seen) {
@@ -215,6 +225,7 @@ mod tests {
                 last: Some(&GroomReport::default()),
                 packs_bytes: 1,
                 is_full: true,
+                must_sweep: false,
                 now_ms,
             };
             matches!(decide(&GroomRules::default(), &seen), Decision::Run { .. })

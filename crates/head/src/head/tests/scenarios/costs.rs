@@ -146,3 +146,36 @@ fn a_busy_document_that_is_lost_holds_up_only_its_own_layers() {
     assert!(written < limits::MIB as u64, "{written}");
     assert!(fixture.layers() < 12, "{}", fixture.layers());
 }
+
+#[test]
+fn changes_that_do_not_pay_are_rewritten_once_in_a_period_whatever_interrupts_that() {
+    use headwater_model::erasure::{ErasurePeriod, PERIOD_MIN_MS};
+    use headwater_model::retention::Retention;
+
+    const PERIOD_MS: i64 = 403 * 86_400_000;
+    const UPGRADE_MS: i64 = 4 * PERIOD_MS;
+    let period = ErasurePeriod::of(Retention::default(), PERIOD_MIN_MS);
+    let layers_at = |fixture: &mut Fixture, now_ms| {
+        fixture.head.give_erasure_turns(period, now_ms);
+        fixture.compact();
+        fixture.layers()
+    };
+
+    let mut fixture = large_base();
+    scatter(&mut fixture, 0..1);
+    assert_eq!(layers_at(&mut fixture, UPGRADE_MS), 2);
+
+    // The turn comes while space is short, and again just before a restart.
+    fixture.head.give_erasure_turns(period, UPGRADE_MS + PERIOD_MS);
+    fixture.head.postpone_erasure();
+    fixture.compact();
+    assert_eq!(fixture.layers(), 2);
+    fixture.head.give_erasure_turns(period, UPGRADE_MS + PERIOD_MS);
+    fixture.reopen();
+    assert_eq!(layers_at(&mut fixture, UPGRADE_MS + PERIOD_MS), 1);
+
+    scatter(&mut fixture, 1..2);
+    fixture.reopen();
+    assert_eq!(layers_at(&mut fixture, UPGRADE_MS + PERIOD_MS), 2);
+    assert_eq!(layers_at(&mut fixture, UPGRADE_MS + 2 * PERIOD_MS), 1);
+}
