@@ -6,6 +6,7 @@
 
 node:
   dir: /var/lib/headwater             # data directory of this node: control state, cache, keys
+  cores: 0                            # most cores that initial syncs and restores use, in a daemon, an agent or a command; 0 for all
 
 net:
   listen: 127.0.0.1:7480              # address and port to listen on
@@ -98,6 +99,6 @@ alerts:
   lossWithin: 10m                     # time window for alerts.lossShare
   freeSpace: 10%                      # percentage of free disk space below which a daemon raises an alert; 0% disables it
 
-# Settings of `headwater agent`, which ignores all others.
+# Settings of `headwater agent`, which ignores all others but node.cores.
 agent:
   readRate: 0                         # maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit

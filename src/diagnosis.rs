@@ -48,6 +48,7 @@ impl Machine for ThisMachine {
         found.extend(flush);
         found.extend(master_keys);
         found.push(diagnose_channels(subject, &self.settings));
+        found.push(crate::cores::diagnose(subject, &self.host, &self.settings));
 
         let subject = subject.to_owned();
         let settings = self.settings.clone();
@@ -138,7 +139,7 @@ fn diagnose_channels(subject: &str, settings: &Settings) -> Diagnosis {
 /// The version of this program, and what it runs on.
 pub fn system() -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    let processors = headwater_host::real::available_cores();
     let version = env!("CARGO_PKG_VERSION");
     let architecture = std::env::consts::ARCH;
     format!(

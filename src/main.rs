@@ -6,6 +6,7 @@
 mod at;
 mod cli;
 mod confirm;
+mod cores;
 mod diagnosis;
 mod keys;
 mod local;

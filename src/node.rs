@@ -15,8 +15,8 @@ use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
 use headwater_config::sign_in::SignInSettings;
 use headwater_host::real::{
-    Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, raise_open_files,
-    warn_if_not_private,
+    Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, parallelism,
+    raise_open_files, warn_if_not_private,
 };
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
@@ -70,7 +70,7 @@ pub async fn start_node(
         warn_if_not_private(directory);
     }
 
-    let host = Host::real()?;
+    let host = Host::real_with(crate::cores::of_settings(settings))?;
     let opened = open_stores(settings, &host, start)
         .await
         .context("cannot open the store")?;
@@ -274,7 +274,8 @@ pub fn agent_memory() -> Option<usize> {
 pub async fn run_agent(mut settings: AgentSettings, stop: watch::Receiver<bool>) -> anyhow::Result<()> {
     raise_open_files();
     settings.host_name = host_name();
-    headwater_agent::run(Host::real()?, settings, stop).await?;
+    let host = Host::real_with(parallelism(settings.max_cores, settings.memory_bytes))?;
+    headwater_agent::run(host, settings, stop).await?;
     Ok(())
 }
 

@@ -19,8 +19,8 @@ use headwater_store::backend::open::{self, Access, OpenedStores};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
-use crate::master_keys;
 use crate::node::{advertised_address, control_directory, open_disk, store_uris};
+use crate::{cores, master_keys};
 
 /// A leader writes a catalog a second after a change, or three in a large cluster. A slow store may take as long again.
 const CATALOG_FOLLOWS_WITHIN: Duration = Duration::from_secs(6);
@@ -38,7 +38,7 @@ pub struct Recovery {
 impl Recovery {
     /// Opens the stores that the settings name, and reads what they hold of all deployments, or `only` of one.
     pub async fn open(settings: &Settings, access: Access, only: Option<&DeploymentName>) -> Outcome<Recovery> {
-        let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
+        let host = cores::host(cores::of_settings(settings))?;
         let opened = open::open(&store_uris(settings), access, &host)
             .await
             .map_err(store_error)?;

@@ -52,6 +52,11 @@ pub const NODE_DIR: Key = Key {
     path: "node.dir",
     meaning: "data directory of this node: control state, cache, keys",
 };
+/// The cap on parallelism.
+pub const NODE_CORES: Key = Key {
+    path: "node.cores",
+    meaning: "most cores that initial syncs and restores use, in a daemon, an agent or a command; 0 for all",
+};
 /// Where the service listens.
 pub const NET_LISTEN: Key = Key {
     path: "net.listen",
@@ -384,8 +389,9 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 67] = [
+pub const KEYS: [Key; 68] = [
     NODE_DIR,
+    NODE_CORES,
     NET_LISTEN,
     NET_ADVERTISE,
     NET_TLS_CERT_FILE,

@@ -25,4 +25,4 @@ pub mod sign_in;
 mod suggest;
 pub mod yaml;
 
-pub use settings::{MasterKeySource, Settings, SettingsError, Sources, Tls, agent_read_rate};
+pub use settings::{MasterKeySource, Settings, SettingsError, Sources, Tls, agent_read_rate, max_cores};

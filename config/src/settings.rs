@@ -35,6 +35,8 @@ pub struct Settings {
     pub file: Option<PathBuf>,
     /// The node's own directory.
     pub dir: PathBuf,
+    /// The most cores that the process uses for large work; `None` for all.
+    pub max_cores: Option<usize>,
     /// Where the service listens.
     pub listen: SocketAddr,
     /// Where other nodes reach this one, `host:port`; `None` for where it listens.
@@ -213,6 +215,7 @@ impl Settings {
 
         Ok(Settings {
             file: sources.file.map(|(name, _)| name.into()),
+            max_cores: cores(&lookup)?,
             listen: lookup.get(keys::NET_LISTEN, SocketAddr::from(([127, 0, 0, 1], 7480)), address)?,
             advertise: lookup.get(keys::NET_ADVERTISE, None, |text| Ok(peers(text)?.into_iter().next()))?,
             tls: tls(&lookup)?,
@@ -295,6 +298,11 @@ pub fn agent_read_rate(sources: &Sources<'_>) -> Result<Option<u64>, SettingsErr
     read_rate(&Lookup::new(sources)?)
 }
 
+/// Reads only [`Settings::max_cores`], for an agent or a command.
+pub fn max_cores(sources: &Sources<'_>) -> Result<Option<usize>, SettingsError> {
+    cores(&Lookup::new(sources)?)
+}
+
 /// A setting as it was written, with its secrets; empty if it is not set.
 pub fn text_of(sources: &Sources<'_>, key: Key) -> Result<String, SettingsError> {
     Lookup::new(sources)?.get(key, String::new(), |text| Ok(text.to_owned()))
@@ -338,6 +346,17 @@ fn audit_months(text: &str) -> Result<u32, String> {
         count @ 1..=1200 => Ok(count),
         _ => Err("it must be 1 to 1200 months".to_owned()),
     }
+}
+
+fn cores(lookup: &Lookup<'_>) -> Result<Option<usize>, SettingsError> {
+    lookup.get(keys::NODE_CORES, None, |text| match text.parse() {
+        Ok(0) => Ok(None),
+        Ok(cores) => Ok(Some(cores)),
+        Err(_) if text.is_empty() => Ok(None),
+        Err(_) => Err(format!(
+            "{text:?} is not a whole number of cores; write one such as 4, or 0 for all"
+        )),
+    })
 }
 
 fn read_rate(lookup: &Lookup<'_>) -> Result<Option<u64>, SettingsError> {

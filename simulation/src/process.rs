@@ -17,7 +17,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use headwater_host::lanes::MakeLocal;
 use headwater_host::spawn::Probe;
-use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Lane, Lanes, Spawn};
+use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Lane, Lanes, Resources, Spawn};
+use headwater_model::Parallelism;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -70,6 +71,14 @@ pub struct ActorFaults {
     pub lost: u32,
 }
 
+/// The cores and the memory of the process with this seed.
+fn machine(seed: u64) -> Parallelism {
+    let mut rng = StdRng::seed_from_u64(seed.wrapping_add(2));
+    let cores = 1 << rng.gen_range(0..=6);
+    let memory_bytes = (512 << 20) << rng.gen_range(0..=7);
+    Parallelism::new(cores, memory_bytes)
+}
+
 type Job = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A process. Dropping the handle leaves it running; [`Process::kill`] ends it.
@@ -112,6 +121,7 @@ impl Process {
             blocking: tasks.clone(),
             lanes: tasks.clone(),
             spawn: tasks,
+            resources: Resources::new(machine(seed)),
             target_transport: None,
             exit: Arc::new(Ends {
                 life: life.clone(),

@@ -8,7 +8,7 @@ use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
 use headwater_client::ca_certificates;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_config::{agent_read_rate, keys as settings_keys, quantity};
+use headwater_config::{agent_read_rate, keys as settings_keys, max_cores, quantity};
 use headwater_host::Host;
 use headwater_host::real::Watched;
 use headwater_model::limits::memory::AGENT_MIN_BYTES;
@@ -42,7 +42,7 @@ pub struct Agent {
     /// the machine's]
     #[arg(long, value_name = "SIZE", value_parser = memory)]
     memory: Option<usize>,
-    /// Settings file; an agent reads only the `agent` section
+    /// Settings file; an agent reads only the `agent` section and node.cores
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     config: Option<PathBuf>,
     /// Format of log lines. HEADWATER_LOG sets the log level: warn, info, debug, or by module, such as
@@ -79,7 +79,9 @@ impl Agent {
         }
 
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
-        let read_rate = daemon::resolve_from_sources(flags, self.config.as_deref(), agent_read_rate)?;
+        let (read_rate, max_cores) = daemon::resolve_from_sources(flags, self.config.as_deref(), |sources| {
+            Ok((agent_read_rate(sources)?, max_cores(sources)?))
+        })?;
         let services = local::parse_service_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
 
@@ -98,6 +100,7 @@ impl Agent {
         settings.key = key;
         settings.authorities = authorities;
         settings.read_rate = read_rate;
+        settings.max_cores = max_cores;
         settings.memory_bytes = self.memory.or_else(node::agent_memory);
         settings.scans_at_once = self.scans;
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_host::Host;
 use headwater_protocol::diagnosis::{Diagnosis, Severity};
 
 use crate::cli::global::Global;
@@ -75,9 +74,9 @@ fn suggest_local_test(mut error: CommandError) -> CommandError {
 
 /// Tests a settings file on this machine.
 pub async fn diagnose_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
-    let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     Ok(match daemon::settings([], Some(file)) {
         Ok(settings) => {
+            let host = crate::cores::host(crate::cores::of_settings(&settings))?;
             let valid = Diagnosis::new("settings", HERE, format!("{} is valid", file.display()));
             [vec![valid], diagnosis::before_start(settings, host).await].concat()
         }

@@ -86,6 +86,7 @@ impl Quickstart {
         let id = keys::agent_id(&dir.join("agent.id"))?;
         let mut agent_settings = AgentSettings::new(vec![url.clone()], keys.agent.clone(), id);
         agent_settings.read_rate = settings.agent_read_rate;
+        agent_settings.max_cores = settings.max_cores;
         // The daemon needs the other half.
         agent_settings.memory_bytes = crate::node::agent_memory().map(|bytes| bytes / 2);
 

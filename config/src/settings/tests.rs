@@ -129,6 +129,24 @@ fn values_are_read_as_people_write_them() {
 }
 
 #[test]
+fn the_cores_are_a_whole_number_or_all() {
+    let cores = |written: &str| {
+        let text = format!("node:\n  cores: {written}\n");
+        max_cores(&sources(&none, Some(("f", text.as_str()))))
+    };
+    assert_eq!(["4", "' 4 '"].map(cores), [Ok(Some(4)), Ok(Some(4))]);
+    assert_eq!(["0", "''"].map(cores), [Ok(None), Ok(None)]);
+
+    for wrong in ["1.5", "-1", "500m"] {
+        let error = cores(wrong).unwrap_err().to_string();
+        assert!(
+            error.starts_with("f:2: node.cores") && error.contains("such as 4"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn an_agent_reads_its_own_setting_whatever_the_others_are() {
     let rate = |written: &str| {
         let text = format!("agent:\n  readRate: {written}\nhead:\n  blockCache: 1KiB\n");

@@ -32,6 +32,8 @@ pub struct AgentSettings {
     pub scans_at_once: usize,
     /// The memory that all streams together should fit into; `None` for no limit.
     pub memory_bytes: Option<usize>,
+    /// The most cores that compress documents; `None` for all.
+    pub max_cores: Option<usize>,
     /// How many bytes per second all scans together read from the sources; `None` for no limit.
     pub read_rate: Option<u64>,
     /// A slice of an initial sync is closed when it has this many bytes of BSON.
@@ -71,6 +73,7 @@ impl AgentSettings {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             scans_at_once: SCANS_AT_ONCE,
             memory_bytes: None,
+            max_cores: None,
             read_rate: None,
             slice_bytes: limits::SYNC_SLICE_TARGET_BYTES,
             split_over_bytes: 1024 * MIB as u64,
@@ -86,7 +89,7 @@ impl AgentSettings {
         }
     }
 
-    /// The memory in which a scan in natural order sorts its documents. By default it covers a bulk insert of 16 MiB that
+    /// The memory in which a scan in natural order sorts its documents at first. By default it covers a bulk insert of 16 MiB that
     /// another one overtook.
     pub fn window_bytes(&self) -> usize {
         3 * self.slice_bytes

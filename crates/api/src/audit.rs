@@ -74,7 +74,7 @@ pub struct AuditOutcome {
 }
 
 impl Access {
-    /// The environment, for a task that records an outcome after its request has gone.
+    /// The environment of this daemon.
     pub fn host(&self) -> &Host {
         &self.ctx.host
     }

@@ -1,7 +1,10 @@
 //! Work that would block an async thread: file I/O, compression, hashing of large buffers.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
+use futures::FutureExt;
 use futures::channel::oneshot;
 
 /// A pool for blocking work. Callable from any thread.
@@ -18,14 +21,37 @@ where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
+    let (job, result) = with_result(work);
+    blocking.run(job);
+    result.await
+}
+
+/// A job that does `work` and never panics, and its result. A panic in `work` continues in whoever awaits that.
+pub(crate) fn with_result<T, F>(work: F) -> (Box<dyn FnOnce() + Send>, Computing<T>)
+where
+    F: FnOnce() -> T + Send + 'static,
+    T: Send + 'static,
+{
     let (sender, result) = oneshot::channel();
-    blocking.run(Box::new(move || {
+    let job = Box::new(move || {
         // The caller may have been dropped meanwhile; the work is done anyway.
         let _ = sender.send(catch_unwind(AssertUnwindSafe(work)));
-    }));
-    match result.await {
-        Ok(Ok(value)) => value,
-        Ok(Err(panic)) => resume_unwind(panic),
-        Err(_) => std::future::pending().await,
+    });
+    (job, Computing(result))
+}
+
+/// The result of work that has been started on another thread. Dropping it does not stop the work.
+#[must_use = "only this tells whether the work has succeeded"]
+pub struct Computing<T>(oneshot::Receiver<std::thread::Result<T>>);
+
+impl<T> Future for Computing<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        match ready!(self.0.poll_unpin(cx)) {
+            Ok(Ok(value)) => Poll::Ready(value),
+            Ok(Err(panic)) => resume_unwind(panic),
+            Err(oneshot::Canceled) => Poll::Pending,
+        }
     }
 }

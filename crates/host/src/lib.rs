@@ -20,6 +20,7 @@ pub mod lanes;
 pub mod memory;
 pub mod memory_pool;
 pub mod real;
+pub mod resources;
 pub mod shares;
 pub mod spawn;
 pub mod stall;
@@ -29,14 +30,17 @@ pub mod transport;
 use std::future::Future;
 use std::sync::Arc;
 
+use headwater_model::Parallelism;
+
 pub use backoff::Backoff;
-pub use blocking::Blocking;
+pub use blocking::{Blocking, Computing};
 pub use clock::WallClock;
 pub use entropy::Entropy;
 pub use exit::{Exit, ExitReason};
 pub use flush_limit::FlushLimit;
 pub use kv::{Kv, KvError, Op, Pair};
 pub use lanes::{Lane, Lanes};
+pub use resources::Resources;
 pub use spawn::{DetachedTask, Spawn, Task, TaskEnded};
 pub use target::TargetTransport;
 pub use transport::{Serve, Transport, TransportError};
@@ -54,6 +58,8 @@ pub struct Host {
     pub spawn: Arc<dyn Spawn>,
     /// Starts actors, which stay on one thread.
     pub lanes: Arc<dyn Lanes>,
+    /// The cores and the memory that all work shares.
+    pub resources: Resources,
     /// Ends the process.
     pub exit: Arc<dyn Exit>,
     /// Reaches the target of a restore; `None` where MongoDB's driver does that.
@@ -65,13 +71,19 @@ impl Host {
     ///
     /// Tasks and blocking work run on that runtime, whichever thread starts them later. Fails outside a runtime.
     pub fn real() -> Result<Host, real::NoRuntime> {
+        Host::real_with(real::parallelism(None, None))
+    }
+
+    /// Like [`Host::real`], for a process that shall use only a part of its machine.
+    pub fn real_with(parallelism: Parallelism) -> Result<Host, real::NoRuntime> {
         let tasks = Arc::new(real::TokioTasks::current()?);
         Ok(Host {
             clock: Arc::new(real::SystemClock),
             entropy: Arc::new(real::OsEntropy),
             blocking: tasks.clone(),
             spawn: tasks,
-            lanes: Arc::new(real::Threads::default()),
+            lanes: Arc::new(real::Threads::new(parallelism)),
+            resources: Resources::new(parallelism),
             exit: Arc::new(real::ProcessExit),
             target_transport: None,
         })
@@ -112,5 +124,22 @@ impl Host {
         T: Send + 'static,
     {
         blocking::run(self.blocking.as_ref(), work).await
+    }
+
+    /// Starts `work` as soon as one of the process's cores is free, whether or not the result is awaited. It suits jobs of some
+    /// milliseconds that wait for nothing. The caller limits how many it has started.
+    pub fn compute<T, F>(&self, work: F) -> Computing<T>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        let (job, result) = blocking::with_result(work);
+        self.resources.queue(self.blocking.as_ref(), job);
+        result
+    }
+
+    /// How much runs at once.
+    pub fn parallelism(&self) -> Parallelism {
+        self.resources.parallelism
     }
 }

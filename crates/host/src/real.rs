@@ -2,6 +2,7 @@
 
 mod ballast;
 mod clock;
+mod cores;
 mod disk_space;
 mod entropy;
 mod exit;
@@ -18,6 +19,7 @@ mod write_checksum;
 
 pub use ballast::adjust_ballast;
 pub use clock::SystemClock;
+pub use cores::{available_cores, parallelism};
 pub use disk_space::disk_space;
 pub use entropy::OsEntropy;
 pub use exit::ProcessExit;

@@ -168,6 +168,7 @@ features! {
         StoredAudit: "Audit entries have details and an address, the store keeps them, and the role `auditor` reads them.",
         SignIn: "A key can belong to a person who has signed in through an identity provider.",
         Sweeps: "The control state records when the packs of each store were last rewritten for their dead blocks.",
+        OverlappingUploads: "Agents upload several slices of one part at once.",
     }
 }
 

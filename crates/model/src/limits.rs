@@ -194,6 +194,13 @@ pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
 pub const VALIDATE_BATCHES_AHEAD: usize = 4;
 /// The same after the leaf of a large document, which may take 16 MiB. With one, two cores decompress such leaves.
 pub const VALIDATE_LARGE_LEAVES_AHEAD: usize = 1;
+/// All deployments together get so many such shares, so that two stalled ones leave a full share to the others.
+pub const FRAME_SHARES: usize = 3;
+/// Ranges of keys are only roughly equal. So a large collection has so many times more than are merged at once, and no core idles
+/// during a long last one.
+pub const MERGED_RANGES_ROUNDS: u64 = 4;
+/// Requests for the blocks of one replica set that are read ahead at once: a sixteenth of [`OPEN_FILES_WANTED`].
+pub const READ_AHEAD_REQUESTS_MAX: usize = 256;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// The batches of one collection that a restore decodes at once. Eight cores decode more than a disk or a network carries.
@@ -477,7 +484,7 @@ pub const DBPATH_BATCH_KEYS_BYTES: Threshold = Threshold::new("DBPATH_BATCH_KEYS
 /// Batches that are encoded at once. So many cores write faster than one stream delivers.
 pub const DBPATH_BATCHES_AT_ONCE: usize = 16;
 /// The keys of a collection that are sorted in memory. Their buffers may take twice as much.
-pub const DBPATH_SORT_BYTES: Threshold = Threshold::new("DBPATH_SORT_BYTES", 128 * MIB, 1 << 10);
+pub const DBPATH_SORT_BYTES: Threshold = Threshold::new("DBPATH_SORT_BYTES", 64 * MIB, 1 << 10);
 /// Sorted runs that are merged at once, so that 16 GiB of keys need one pass, and 2 TiB two.
 pub const DBPATH_MERGED_RUNS_MAX: Threshold = Threshold::new("DBPATH_MERGED_RUNS_MAX", 128, 2);
 /// Collections whose indexes the members of a restored replica set build at their start, each on a thread…

@@ -19,7 +19,7 @@ use actix_web::{HttpRequest, web};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use headwater_host::shares::{Share, Shares};
-use headwater_model::limits;
+use headwater_model::{Parallelism, limits};
 use serde::de::DeserializeOwned;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -38,14 +38,12 @@ const PIECE_DEADLINE: Duration = Duration::from_secs(30);
 const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
 /// The same for a call of another daemon, including the wait for memory. No daemon waits longer for an answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
-/// Frames that are decoded and stored at once. A frame takes its permit when it has arrived, so a slow sender holds none.
-const FRAMES_AT_ONCE: usize = 16;
-/// Of these, so many are kept for the oplog, which must not wait behind initial syncs: its source discards old entries.
+/// So many turns to be processed are kept for the oplog, which must not wait behind initial syncs: its source discards old entries.
 const FRAMES_FOR_OPLOG: usize = 4;
 
 /// Limits the frames in memory; shared by all workers of a process.
 pub(crate) struct FrameBudget {
-    /// The turns to be processed. Every frame takes one.
+    /// The turns to be processed. Every frame takes one when it has arrived, so a slow sender holds none.
     all: Arc<Semaphore>,
     /// A frame of documents takes one of these first. There are fewer of them, which leaves turns for the oplog.
     documents: Arc<Semaphore>,
@@ -67,19 +65,18 @@ fn is_oplog_path(path: &str) -> bool {
     path.ends_with("/oplog")
 }
 
-impl Default for FrameBudget {
-    fn default() -> Self {
-        let bytes = || Shares::new(limits::FRAMES_OF_ALL_BYTES, limits::FRAMES_PER_DEPLOYMENT_BYTES);
+impl FrameBudget {
+    pub(crate) fn new(parallelism: Parallelism) -> FrameBudget {
+        let shares = |each: usize| Shares::new(limits::FRAME_SHARES * each, each);
+        let slices = parallelism.slices_stored();
         FrameBudget {
-            oplog_bytes: bytes(),
-            document_bytes: bytes(),
-            all: Arc::new(Semaphore::new(FRAMES_AT_ONCE)),
-            documents: Arc::new(Semaphore::new(FRAMES_AT_ONCE - FRAMES_FOR_OPLOG)),
+            oplog_bytes: shares(limits::FRAMES_PER_DEPLOYMENT_BYTES),
+            document_bytes: shares(limits::FRAMES_PER_DEPLOYMENT_BYTES.max(slices * limits::SYNC_SLICE_TARGET_BYTES)),
+            all: Arc::new(Semaphore::new(slices + FRAMES_FOR_OPLOG)),
+            documents: Arc::new(Semaphore::new(slices)),
         }
     }
-}
 
-impl FrameBudget {
     /// Waits until a frame for this path may be processed.
     async fn acquire(&self, path: &str) -> Result<FramePermits, AcquireError> {
         let of_documents = if is_oplog_path(path) {
@@ -252,7 +249,7 @@ mod tests {
 
     #[test]
     fn initial_syncs_leave_places_for_the_oplog() {
-        let budget = FrameBudget::default();
+        let budget = FrameBudget::new(Parallelism::default());
         let take_all = |path| std::iter::from_fn(|| budget.acquire(path).now_or_never()).collect::<Vec<_>>();
         let (slices, oplog) = (
             take_all("/agent/v1/oplog/oplog/sync/slice"),

@@ -54,7 +54,7 @@ use request_id::RequestIds;
 pub fn wiring(api: Arc<Api>, peers: PeerEndpoint) -> impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static {
     let api = web::Data::from(api);
     let peers = web::Data::new(peers);
-    let frames = web::Data::<FrameBudget>::default();
+    let frames = web::Data::new(FrameBudget::new(api.access.host().parallelism()));
     let callers = web::Data::<BodyBudget>::default();
     let request_ids = web::Data::<RequestIds>::default();
 

@@ -19,10 +19,6 @@ use crate::accept::accept;
 use crate::connections::Connections;
 use crate::internal::PeerEndpoint;
 
-/// Threads that serve connections. The engine has threads of its own.
-const WORKERS: usize = 2;
-/// The most connections of each worker.
-const CONNECTIONS_PER_WORKER: usize = limits::CONNECTIONS_MAX / WORKERS;
 /// A connection that has not sent the head of a request by then is closed.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
 /// How long an idle connection is kept. Agents send more often than this, so their connections stay open.
@@ -48,12 +44,13 @@ pub async fn serve(
     listen: Listen,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    let workers = api.access.host().parallelism().http_workers();
     let wiring = crate::wiring(api, peers);
     let Listen { at, socket, tls } = listen;
     let secured = tls.is_some();
     let builder = actix_server::Server::build()
-        .workers(WORKERS)
-        .max_concurrent_connections(CONNECTIONS_PER_WORKER)
+        .workers(workers)
+        .max_concurrent_connections(limits::CONNECTIONS_MAX / workers)
         .shutdown_timeout(DRAIN_SECONDS)
         .disable_signals();
     let ending = builder.graceful_shutdown_signal();

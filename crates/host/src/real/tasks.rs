@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, select};
+use headwater_model::Parallelism;
 use tokio::runtime::Handle;
 use tokio_util::task::LocalPoolHandle;
 
@@ -59,13 +60,26 @@ impl Blocking for TokioTasks {
 }
 
 /// A thread for each lane. They start with the first actor, since most commands have none.
-#[derive(Debug, Default)]
-pub struct Threads(OnceLock<LocalPoolHandle>);
+#[derive(Debug)]
+pub struct Threads {
+    data_lanes: usize,
+    pool: OnceLock<LocalPoolHandle>,
+}
+
+impl Threads {
+    /// Starts no thread yet.
+    pub fn new(parallelism: Parallelism) -> Threads {
+        Threads {
+            data_lanes: parallelism.data_lanes(),
+            pool: OnceLock::new(),
+        }
+    }
+}
 
 impl Lanes for Threads {
     #[expect(clippy::disallowed_methods, reason = "this is the way that the others must take")]
     fn start(&self, lane: Lane, make: MakeLocal) {
-        let pool = || self.0.get_or_init(|| LocalPoolHandle::new(1 + data_lanes()));
+        let pool = || self.pool.get_or_init(|| LocalPoolHandle::new(1 + self.data_lanes));
         let thread = match lane {
             Lane::Here => return drop(tokio::task::spawn_local(make())),
             Lane::Control => 0,
@@ -73,10 +87,4 @@ impl Lanes for Threads {
         };
         pool().spawn_pinned_by_idx(make, thread);
     }
-}
-
-/// How many threads work on data: one for each core that the process may use. With a single one, every replica set would wait
-/// for the busiest.
-fn data_lanes() -> usize {
-    std::thread::available_parallelism().map_or(0, usize::from).max(2)
 }

@@ -58,9 +58,10 @@ async fn with_access_control(env: &TestEnvironment, source: &mut ReplicaSet) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_of_a_running_installation_are_found() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut headwater = with_master_keys(&env)?;
+    let mut headwater = with_master_keys(&env)?.with_env("HEADWATER_NODE_CORES", "1");
     let mut source = back_up(&env, &mut headwater).await?;
     let found = doctor(&headwater, &[]).await?;
+    has(&found, "parallelism", Severity::Ok, "it uses 1 of ")?;
     for test in ["cluster", "store", "keys", "certificate", "source", "backup", "clock"] {
         has(&found, test, Severity::Ok, "")?;
     }
