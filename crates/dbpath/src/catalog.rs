@@ -78,7 +78,7 @@ impl<'a> Catalog<'a> {
         let mut listed = Vec::new();
         let mut building = Vec::new();
         let mut pending = Vec::new();
-        for (index, outcome) in definition.indexes.iter().zip(stored.indexes) {
+        for ((index, outcome), ident) in definition.indexes.iter().zip(stored.indexes).zip(&stored.index_idents) {
             let spec = Spec(index);
             if outcome.is_err() && !spec.is_on_id() {
                 pending.push(index.clone());
@@ -91,11 +91,7 @@ impl<'a> Catalog<'a> {
                         building.push(spec);
                         let mut entry = index_entry(spec, &spec.without_arrays(), false)?;
                         entry.append(cstr!("buildUUID"), build_id(definition));
-                        let mut empty = Table::create(
-                            self.context.claim,
-                            &self.context.ident("index", definition),
-                            spec.layout(),
-                        )?;
+                        let mut empty = Table::create(self.context.claim, ident, spec.layout())?;
                         (empty.finish()?, entry)
                     }
                     Builder::Command | Builder::Start | Builder::Nobody => continue,

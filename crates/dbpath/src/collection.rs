@@ -1,19 +1,20 @@
 //! Writes the tables of one collection.
 //!
-//! It works in rounds: each thread turns a batch of documents into leaves and keys, and the results are appended in order.
-//! The indexes are written at the end, each on a thread.
+//! It takes the encoded batches in their order: it appends their leaves, and gives their keys to the sorters. The indexes are written
+//! at the end, one after the other, each on several threads.
 
-use std::ops::Range;
+use std::sync::Arc;
 
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonError};
 use rayon::prelude::*;
 
-use crate::definition::{Definition, field, is_collated};
-use crate::error::{Error, Result};
-use crate::index::{Generator, IndexKeyError, KeyString, Keys, Multikey, Pattern, Sorter, Spec, record_id};
-use crate::stream::Batch;
-use crate::table::{Blocks, Compressor, Finished, Layout, Table, pack};
+use crate::definition::Definition;
+use crate::encoder::{Encoded, Encoder};
+use crate::error::Result;
+use crate::index::{IndexKeyError, Keys, Multikey, Pattern, Sorter, Spec};
+use crate::index_table::IndexTable;
+use crate::pool::{Jobs, Started};
+use crate::table::{Finished, Table};
 use crate::writer::DirectoryContext;
 
 /// A complete collection.
@@ -24,267 +25,155 @@ pub struct Stored {
     pub bytes: u64,
     /// In the order of the definition.
     pub indexes: Vec<Result<(Finished, Multikey), IndexKeyError>>,
+    /// The name of each index's table, whether or not that was written.
+    pub index_idents: Vec<String>,
 }
 
 struct Index {
-    pattern: Pattern,
     sorter: Sorter,
     multikey: Multikey,
-}
-
-/// What a batch adds to the tables.
-struct Encoded {
-    leaves: Blocks,
-    last_key: Vec<u8>,
-    keys: Vec<Result<Keys, IndexKeyError>>,
 }
 
 /// A collection that is being written.
 pub struct Collection<'a> {
     context: &'a DirectoryContext<'a>,
-    definition: Definition,
-    layout: Layout,
+    encoder: Arc<Encoder>,
     table: Table,
+    /// The writes of its leaves.
+    writes: Jobs<'a, ()>,
     /// In the order of the definition. An index turns into an error at the first key that cannot be computed.
     indexes: Vec<Result<Index, IndexKeyError>>,
-    /// The batches of the next round, each with the record id of its first document.
-    waiting: Vec<(u64, Batch)>,
+    index_idents: Vec<String>,
+    /// The job that writes earlier keys to the sorters' files.
+    spilling: Option<Started<()>>,
     last_key: Vec<u8>,
     documents: u64,
     bytes: u64,
 }
 
-fn layout(definition: &Definition, default: Compressor) -> Layout {
-    let settings = field(&definition.options, "storageEngine.wiredTiger.configString");
-    let settings = settings
-        .and_then(|text| text.str())
-        .unwrap_or_default()
-        .replace([' ', '"'], "");
-    let configured = settings
-        .rsplit(',')
-        .find_map(|setting| setting.strip_prefix("block_compressor="));
-
-    // Servers compress time series with zstd.
-    let usual = if definition.has_option("timeseries") {
-        Compressor::Zstd
-    } else {
-        default
-    };
-    let compressor = configured.and_then(Compressor::named).unwrap_or(usual);
-
-    if definition.is_oplog() {
-        Layout::Oplog
-    } else if definition.has_option("clusteredIndex") {
-        Layout::Clustered(compressor)
-    } else {
-        Layout::Records(compressor)
-    }
-}
-
 impl<'a> Collection<'a> {
-    pub fn begin(context: &'a DirectoryContext<'a>, definition: Definition) -> Result<Self> {
-        let layout = layout(&definition, context.options.compressor);
-        let index = |spec: Spec<'_>| {
+    /// Takes the names of all its tables now, so that they do not depend on which collection ends first.
+    pub fn begin(context: &'a DirectoryContext<'a>, encoder: Arc<Encoder>) -> Result<Self> {
+        let definition = &encoder.definition;
+        let table = Table::create(context.claim, &context.ident("collection", definition), encoder.layout)?;
+        let index_idents = definition.indexes.iter().map(|_| context.ident("index", definition));
+
+        let index = |(spec, pattern): (Spec<'_>, &Result<Pattern, IndexKeyError>)| {
+            pattern.as_ref().map_err(IndexKeyError::clone)?;
             Ok(Index {
-                pattern: spec.pattern()?,
                 sorter: Sorter::default(),
                 multikey: spec.without_arrays(),
             })
         };
+        let specs = definition.indexes.iter().map(|spec| Spec(spec));
+
         Ok(Collection {
             context,
-            layout,
-            table: Table::create(context.claim, &context.ident("collection", &definition), layout)?,
-            indexes: definition.indexes.iter().map(|spec| index(Spec(spec))).collect(),
-            definition,
-            waiting: Vec::new(),
+            table,
+            writes: Jobs::new(context.pool),
+            indexes: specs.zip(&encoder.patterns).map(index).collect(),
+            index_idents: index_idents.collect(),
+            encoder,
+            spilling: None,
             last_key: Vec::new(),
             documents: 0,
             bytes: 0,
         })
     }
 
-    pub fn add(&mut self, batch: Batch) -> Result<()> {
-        let first = self.documents + 1;
-        self.documents += u64::from(batch.documents);
-        self.bytes += batch.bytes.len() as u64;
-        self.waiting.push((first, batch));
-
-        // The number of threads must not decide where a round ends, and so which indexes are written.
-        let bytes: usize = self.waiting.iter().map(|(_, batch)| batch.bytes.len()).sum();
-        if self.waiting.len() >= limits::DBPATH_BATCHES_AT_ONCE || bytes >= 2 * limits::DOCUMENT_MAX_BYTES {
-            self.write_round()?;
-        }
-        Ok(())
-    }
-
-    fn write_round(&mut self) -> Result<()> {
+    /// Takes the next batch.
+    pub fn append(&mut self, encoded: Encoded) -> Result<()> {
         self.context.watch.check()?;
-        let waiting = std::mem::take(&mut self.waiting).into_par_iter();
-        let round: Result<Vec<Encoded>> = waiting.map(|(first, batch)| self.encode(first, &batch)).collect();
+        if let Some(first) = encoded.leaves.list.first() {
+            self.encoder.require_ascending(&self.last_key, &first.first_key)?;
+            self.last_key = encoded.last_key;
+        }
+        let placed = self.table.append(encoded.leaves)?;
+        self.writes.start(move || Ok(placed.write()?))?;
 
-        for encoded in round? {
-            if let Some(first) = encoded.leaves.list.first() {
-                self.require_ascending(&self.last_key, &first.first_key)?;
-                self.last_key = encoded.last_key;
-            }
-            self.table.append(encoded.leaves)?;
+        self.documents += encoded.documents;
+        self.bytes += encoded.bytes;
+        self.context.watch.advance(encoded.bytes);
 
-            for (index, keys) in self.indexes.iter_mut().zip(encoded.keys) {
-                match (&mut *index, keys) {
-                    (Ok(index), Ok(keys)) => index.add(&keys),
-                    (Ok(_), Err(error)) => *index = Err(error),
-                    (Err(_), _) => {}
-                }
+        for (index, keys) in self.indexes.iter_mut().zip(encoded.keys) {
+            match (&mut *index, keys) {
+                (Ok(index), Ok(keys)) => index.add(&keys),
+                (Ok(_), Err(error)) => *index = Err(error),
+                (Err(_), _) => {}
             }
+        }
 
-            let sort_memory: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
-            if limits::DBPATH_SORT_BYTES.is_exceeded_by(sort_memory) {
-                let indexes = self.indexes.par_iter_mut().filter_map(|index| index.as_mut().ok());
-                indexes.try_for_each(|index| index.sorter.spill(self.context.claim.path()))?;
-            }
+        let sort_memory: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
+        if limits::DBPATH_SORT_BYTES.is_exceeded_by(sort_memory) {
+            self.start_spill()?;
         }
         Ok(())
     }
 
-    /// Turns a batch into leaves and index keys. `first` is the record id of its first document.
-    fn encode(&self, first: u64, batch: &Batch) -> Result<Encoded> {
-        let mut leaves = self.layout.leaves();
-        let mut rest = &batch.bytes[..];
-        leaves.done.bytes.reserve(rest.len());
-        let mut key = KeyString::new(is_collated(&self.definition.options));
-        let mut last_key = Vec::new();
-        // Each document, with the range of `record_ids` by which its index entries refer to it.
-        let mut rows = Vec::<(&[u8], Range<usize>)>::new();
-        let mut record_ids = Vec::new();
+    /// Lets other threads sort and write the keys in memory, while the next ones arrive.
+    fn start_spill(&mut self) -> Result<()> {
+        self.wait_for_spill()?;
 
-        for number in first..first + u64::from(batch.documents) {
-            let document = raw::split_document(rest)?.0;
-            let start = record_ids.len();
-            rest = &rest[document.len()..];
-            key.clear();
-            match self.layout {
-                Layout::Clustered(_) => {
-                    let id = raw::id_of(document)?;
-                    let pushed = key.push(id.kind, id.value);
-                    pushed.map_err(|error| self.collection_error(format!("it is clustered by _id, and {error}")))?;
-                    self.require_ascending(&last_key, &key.bytes)?;
-                    last_key.clone_from(&key.bytes);
-                    record_id::of_key(&mut record_ids, &key.bytes);
-                }
-                Layout::Oplog => {
-                    let ts = raw::find(document, "ts")?.and_then(|ts| ts.timestamp());
-                    pack(&mut key.bytes, ts.ok_or(BsonError::NoField("ts"))?);
-                }
-                _ => {
-                    pack(&mut key.bytes, number);
-                    record_id::of_number(&mut record_ids, number);
-                }
-            }
-            leaves.push(&key.bytes, document)?;
-            rows.push((document, start..record_ids.len()));
-        }
-        if !rest.is_empty() {
-            return Err(Error::Stream("has more documents than it counts"));
-        }
-        leaves.seal()?;
-
-        let mut budget = limits::DBPATH_BATCH_KEYS_BYTES.get();
-        let keys = self.indexes.iter().map(|index| {
-            let index = index.as_ref().map_err(IndexKeyError::clone)?;
-            let mut generator = Generator::new(&index.pattern, budget);
-            for (document, record_id) in &rows {
-                generator.add(document, &record_ids[record_id.clone()])?;
-            }
-            budget -= generator.keys.entries.memory();
-            Ok(generator.keys)
-        });
-
-        let keys = Vec::from_iter(keys);
-        if keys.iter().any(|keys| matches!(keys, Err(IndexKeyError::Size))) {
-            limits::DBPATH_BATCH_KEYS_BYTES.note_crossing();
-        }
-
-        self.context.watch.advance(batch.bytes.len() as u64);
-        Ok(Encoded {
-            leaves: leaves.done,
-            last_key: key.bytes,
-            keys,
-        })
+        let spills = Vec::from_iter(
+            self.indexes
+                .iter_mut()
+                .flatten()
+                .map(|index| index.sorter.begin_spill()),
+        );
+        let directory = self.context.claim.path().to_owned();
+        let write_all = move || spills.into_par_iter().try_for_each(|spill| spill.write(&directory));
+        self.spilling = Some(self.context.pool.start(write_all));
+        Ok(())
     }
 
-    fn require_ascending(&self, before: &[u8], key: &[u8]) -> Result<()> {
-        if before < key {
-            Ok(())
-        } else {
-            Err(self.collection_error("it is clustered, and its documents are not in the order of _id".to_owned()))
-        }
-    }
-
-    fn collection_error(&self, why: String) -> Error {
-        let namespace = self.definition.namespace.to_string();
-        Error::Collection { namespace, why }
+    fn wait_for_spill(&mut self) -> Result<()> {
+        self.spilling.take().map_or(Ok(()), Started::wait)
     }
 
     pub fn finish(mut self) -> Result<Stored> {
-        self.write_round()?;
+        self.wait_for_spill()?;
+        if self.indexes.iter().flatten().any(|index| index.sorter.has_spilled()) {
+            self.start_spill()?;
+            self.wait_for_spill()?;
+        }
 
-        let idents: Vec<String> = self
-            .indexes
-            .iter()
-            .map(|_| self.context.ident("index", &self.definition))
-            .collect();
-        let indexes = (std::mem::take(&mut self.indexes), &self.definition.indexes, idents).into_par_iter();
-        // Each merge has its buffers, so not all 64 indexes run at once.
-        let indexes = indexes.with_min_len(self.definition.indexes.len().div_ceil(limits::DBPATH_BATCHES_AT_ONCE));
-        let indexes = indexes.map(|(index, spec, ident)| match index {
-            Ok(index) => self.write_index(index, Spec(spec), &ident),
-            Err(error) => Ok(Err(error)),
-        });
+        let mut indexes = Vec::new();
+        for (number, index) in std::mem::take(&mut self.indexes).into_iter().enumerate() {
+            indexes.push(match index {
+                Ok(index) => self.write_index(number, index)?,
+                Err(error) => Err(error),
+            });
+        }
 
+        while self.writes.take_oldest()?.is_some() {}
         Ok(Stored {
-            indexes: indexes.collect::<Result<_>>()?,
-            definition: self.definition,
+            indexes,
+            index_idents: self.index_idents,
+            definition: self.encoder.definition.clone(),
             table: self.table.finish()?,
             documents: self.documents,
             bytes: self.bytes,
         })
     }
 
-    /// Writes an index, and checks uniqueness, which no server does at its start. The inner error means that only this
-    /// index is left out.
-    fn write_index(
-        &self,
-        index: Index,
-        spec: Spec<'_>,
-        ident: &str,
-    ) -> Result<Result<(Finished, Multikey), IndexKeyError>> {
-        let DirectoryContext { claim, watch, .. } = self.context;
-        let mut table = Table::create(claim, ident, spec.layout())?;
-        let is_clustered = matches!(self.layout, Layout::Clustered(_));
-        let is_on_id = spec.is_on_id();
-        let is_unique = spec.is_unique();
-        let mut last = Vec::new();
-        let mut has_duplicate = false;
+    /// Writes the index at this place of the definition. The inner error means that only this index is left out.
+    fn write_index(&self, number: usize, index: Index) -> Result<Result<(Finished, Multikey), IndexKeyError>> {
+        let DirectoryContext { claim, pool, watch, .. } = self.context;
+        let spec = Spec(&self.encoder.definition.indexes[number]);
+        let ident = &self.index_idents[number];
 
-        index.sorter.finish(claim.path(), watch, |key, value| {
-            if is_on_id || is_unique {
-                let values = if is_on_id {
-                    key
-                } else {
-                    record_id::strip(key, is_clustered)
-                };
-                has_duplicate |= values == last;
-                values.clone_into(&mut last);
-            }
-            Ok(table.push(key, value)?)
-        })?;
-
-        if !has_duplicate {
-            return Ok(Ok((table.finish()?, index.multikey)));
+        let mut table = IndexTable::create(self.context, ident, spec, self.encoder.layout)?;
+        index
+            .sorter
+            .finish(claim.path(), pool, watch, |stretch| table.add(stretch))?;
+        if let Some(finished) = table.finish()? {
+            return Ok(Ok((finished, index.multikey)));
         }
-        if is_on_id {
-            return Err(self.collection_error("two documents have the same _id".to_owned()));
+
+        if spec.is_on_id() {
+            return Err(self
+                .encoder
+                .collection_error("two documents have the same _id".to_owned()));
         }
         claim.remove(&format!("{ident}.wt"))?;
         Ok(Err(IndexKeyError::Duplicate))

@@ -12,7 +12,7 @@ use headwater_oplog::raw::BsonError;
 
 pub(crate) use key_string::KeyString;
 pub(crate) use keys::{Generator, Keys};
-pub(crate) use sort::Sorter;
+pub(crate) use sort::{Sorter, Stretch};
 pub(crate) use spec::{Multikey, Pattern, Spec};
 
 /// Why an index is not written.

@@ -5,10 +5,11 @@
 //! their own upgrades. MongoDB does not document them: `tests/tests/end_to_end/dbpath/` compares them with what genuine servers write.
 //!
 //! * [`stream`] is the input, and [`write()`] turns it into the files of a [`Claim`].
-//! * `table` writes B-trees, `index` their keys, and `collection` both for one collection.
+//! * `table` writes B-trees, `index` their keys, and `encoder`, `index_table` and `collection` both for one collection. `pipeline` spreads them
+//!   over the cores.
 //! * `catalog` lists the tables, and `seed` makes the directory a member of a replica set.
 //!
-//! The writer uses neither a clock nor random numbers, so the same stream and options give the same bytes.
+//! The writer uses neither a clock nor random numbers, so the same stream and options give the same bytes, on any number of cores.
 //!
 //! ```no_run
 //! use headwater_dbpath::{Claim, Options, Unfinished, Watch, stream::Reader, write};
@@ -30,8 +31,12 @@ mod catalog;
 mod claim;
 mod collection;
 mod definition;
+mod encoder;
 mod error;
 mod index;
+mod index_table;
+mod pipeline;
+mod pool;
 mod report;
 mod seed;
 pub mod stream;

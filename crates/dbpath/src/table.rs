@@ -14,7 +14,9 @@ mod metadata;
 mod page;
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 pub(crate) use metadata::{Layout, metadata};
 pub use page::Compressor;
@@ -50,11 +52,32 @@ struct Checkpoint {
     generation: u64,
 }
 
+/// Bytes that have their place in a file. Any thread can write them.
+#[must_use = "the file has a hole until they are written"]
+pub(crate) struct Placed {
+    file: Arc<File>,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl Placed {
+    pub fn write(self) -> io::Result<()> {
+        self.file.write_all_at(&self.bytes, self.offset)?;
+
+        let end = self.offset + self.bytes.len() as u64;
+        if self.offset / WRITEBACK_BYTES < end / WRITEBACK_BYTES {
+            // This only starts the writes, and frees the pages that are written. The sync at the end reports errors.
+            _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+        Ok(())
+    }
+}
+
 /// A table that is being written. It takes either single rows or finished leaves.
 pub(crate) struct Table {
     ident: String,
     layout: Layout,
-    file: File,
+    file: Arc<File>,
     offset: u64,
     leaves: Leaves,
     /// The open internal pages, from the lowest up.
@@ -66,12 +89,12 @@ impl Table {
         let mut table = Table {
             ident: ident.to_owned(),
             layout,
-            file: claim.create(&format!("{ident}.wt"))?,
+            file: claim.create(&format!("{ident}.wt"))?.into(),
             offset: 0,
             leaves: layout.leaves(),
             levels: Vec::new(),
         };
-        table.write(&[&DESCRIPTOR[..], &[0; UNIT - DESCRIPTOR.len()]].concat())?;
+        table.write([&DESCRIPTOR[..], &[0; UNIT - DESCRIPTOR.len()]].concat())?;
         Ok(table)
     }
 
@@ -87,30 +110,34 @@ impl Table {
 
     fn flush_leaves(&mut self) -> io::Result<()> {
         let done = std::mem::take(&mut self.leaves.done);
-        self.append(done)
+        self.append(done)?.write()
     }
 
-    /// Adds leaves with higher keys than all before.
-    pub fn append(&mut self, leaves: Blocks) -> io::Result<()> {
-        let mut offset = self.write(&leaves.bytes)?;
+    /// Adds leaves with higher keys than all before. The caller writes them.
+    pub fn append(&mut self, leaves: Blocks) -> io::Result<Placed> {
+        let placed = self.place(leaves.bytes);
+        let mut offset = placed.offset;
         for leaf in leaves.list {
             let next = offset + leaf.bytes as u64;
             self.add_child(0, offset, leaf)?;
             offset = next;
         }
-        Ok(())
+        Ok(placed)
+    }
+
+    /// Gives bytes their place at the end of the file.
+    fn place(&mut self, bytes: Vec<u8>) -> Placed {
+        let offset = self.offset;
+        self.offset += bytes.len() as u64;
+        let file = self.file.clone();
+        Placed { file, offset, bytes }
     }
 
     /// Appends bytes to the file, and returns the offset at which they begin.
-    fn write(&mut self, bytes: &[u8]) -> io::Result<u64> {
-        self.file.write_all(bytes)?;
-        let start = self.offset;
-        self.offset += bytes.len() as u64;
-        if start / WRITEBACK_BYTES < self.offset / WRITEBACK_BYTES {
-            // This only starts the writes, and frees the pages that are written. The sync at the end reports errors.
-            _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
-        }
-        Ok(start)
+    fn write(&mut self, bytes: Vec<u8>) -> io::Result<u64> {
+        let offset = self.offset;
+        self.place(bytes).write()?;
+        Ok(offset)
     }
 
     /// Makes a block a child of the open page of a level.
@@ -141,7 +168,7 @@ impl Table {
     fn write_level(&mut self, level: usize) -> io::Result<(u64, Block)> {
         let mut bytes = Vec::new();
         let block = self.levels[level].seal(PageKind::Internal, generation(level), None, &mut bytes);
-        Ok((self.write(&bytes)?, block))
+        Ok((self.write(bytes)?, block))
     }
 
     /// Writes the open page of a level, and makes it a child of the level above.
@@ -187,7 +214,7 @@ impl Table {
         extents.cells = list.len() as u32;
         extents.bytes.extend(list);
         let extents = extents.seal(PageKind::Extents, 0, None, &mut bytes);
-        let extents = address(self.write(&bytes)?, &extents);
+        let extents = address(self.write(bytes)?, &extents);
 
         // No extent is free, and none is discarded.
         let mut cookie = [&[1], &address(root_at, &root)[..], &extents, &NO_BLOCK, &NO_BLOCK].concat();

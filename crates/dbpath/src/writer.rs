@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::Scope;
 
 use bson::RawDocumentBuf;
+use headwater_model::Parallelism;
 
-use crate::catalog::Catalog;
 use crate::claim::Claim;
-use crate::collection::Collection;
 use crate::definition::Definition;
 use crate::error::{Error, Result};
+use crate::pipeline::Pipeline;
+use crate::pool::Pool;
 use crate::report::{Watch, Written};
 use crate::stream::{Batch, Directory, Frame, Reader};
 use crate::subdirectories::Subdirectories;
@@ -27,6 +29,8 @@ pub struct Options {
     pub subdirectories: Subdirectories,
     /// Whether the caller has the remaining indexes built before any member starts. All members must agree on this one.
     pub builds_indexes: bool,
+    /// The cores of the writer. The files do not depend on them.
+    pub parallelism: Parallelism,
 }
 
 /// What all tables of a directory share.
@@ -35,6 +39,7 @@ pub(crate) struct DirectoryContext<'a> {
     pub claim: &'a Claim,
     pub options: Options,
     pub watch: &'a Watch,
+    pub pool: &'a Pool,
     idents: AtomicU64,
 }
 
@@ -47,7 +52,7 @@ impl DirectoryContext<'_> {
     }
 }
 
-/// Writes each directory of a stream into the claim with its [name](Directory::name), on all cores. The caller commits the claims.
+/// Writes each directory of a stream into the claim with its [name](Directory::name). The caller commits the claims.
 pub fn write(
     mut reader: Reader<'_>,
     claims: &BTreeMap<String, Claim>,
@@ -57,6 +62,7 @@ pub fn write(
     const UNEXPECTED: Error = Error::Stream("has other directories than were requested");
     let mut unused: BTreeMap<&str, &Claim> = claims.iter().map(|(name, claim)| (name.as_str(), claim)).collect();
     let mut written = Vec::new();
+    let pool = Pool::new(options.parallelism)?;
 
     let mut frame = reader.frame()?;
     while let Frame::Directory(directory) = frame {
@@ -65,9 +71,10 @@ pub fn write(
             directory,
             options,
             watch,
+            pool: &pool,
             idents: AtomicU64::new(0),
         };
-        let (report, next) = write_directory(&context, &mut reader)?;
+        let (report, next) = std::thread::scope(|scope| write_directory(scope, &context, &mut reader))?;
         written.push(report);
         frame = next;
     }
@@ -80,25 +87,32 @@ pub fn write(
 }
 
 /// Writes the collections of one directory. Returns its report, and the first frame that does not belong to it.
-fn write_directory(context: &DirectoryContext<'_>, reader: &mut Reader<'_>) -> Result<(Written, Frame)> {
+fn write_directory<'scope, 'env>(
+    scope: &'scope Scope<'scope, 'env>,
+    context: &'env DirectoryContext<'env>,
+    reader: &mut Reader<'_>,
+) -> Result<(Written, Frame)> {
     let servers = servers_for(&context.directory.compatibility)?;
-    let mut catalog = Catalog::begin(context)?;
+    let mut pipeline = Pipeline::begin(scope, context)?;
 
     let mut frame = reader.frame()?;
     while let Frame::Collection(definition) = frame {
-        let mut collection = Collection::begin(context, definition)?;
-        frame = loop {
-            match reader.frame()? {
-                Frame::Documents(batch) => collection.add(batch)?,
-                other => break other,
+        let mut following = None;
+        let batches = std::iter::from_fn(|| match reader.frame() {
+            Ok(Frame::Documents(batch)) => Some(Ok(batch)),
+            Ok(other) => {
+                following = Some(other);
+                None
             }
-        };
-        catalog.add(collection.finish()?)?;
+            Err(error) => Some(Err(error)),
+        });
+        pipeline.add(definition, batches)?;
+        frame = following.ok_or(Error::Cancelled)?;
     }
 
     if let Some(seed) = &context.directory.seed {
         let content = reader.take_digest();
-        let builds = std::mem::take(&mut catalog.builds);
+        let builds = std::mem::take(&mut pipeline.catalog()?.builds);
         let collections = seed.collections(
             context.directory.ts(),
             context.directory.term,
@@ -107,12 +121,11 @@ fn write_directory(context: &DirectoryContext<'_>, reader: &mut Reader<'_>) -> R
             context.options.oplog_bytes,
         );
         for (definition, rows) in collections {
-            let mut collection = Collection::begin(context, definition)?;
-            collection.add(Batch {
+            let batch = Batch {
                 documents: rows.len() as u32,
                 bytes: rows.into_iter().flat_map(RawDocumentBuf::into_bytes).collect(),
-            })?;
-            catalog.add(collection.finish()?)?;
+            };
+            pipeline.add(definition, std::iter::once(Ok(batch)))?;
         }
     }
 
@@ -120,13 +133,15 @@ fn write_directory(context: &DirectoryContext<'_>, reader: &mut Reader<'_>) -> R
         path: context.claim.path().to_owned(),
         replica_set: context.directory.seed.clone(),
         servers,
-        ..catalog.finish()?
+        ..pipeline.into_catalog()?.finish()?
     };
     Ok((written, frame))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use bson::rawdoc;
     use headwater_model::limits;
 
@@ -136,6 +151,17 @@ mod tests {
 
     /// Writes so many equal collections for a member of a replica set.
     fn written(copies: usize, change: impl Fn(&mut Definition), rows: &[RawDocumentBuf]) -> Result<Written> {
+        let (written, _) = written_on(Parallelism::default(), copies, change, rows)?;
+        Ok(written)
+    }
+
+    /// The same with the hash of each file.
+    fn written_on(
+        parallelism: Parallelism,
+        copies: usize,
+        change: impl Fn(&mut Definition),
+        rows: &[RawDocumentBuf],
+    ) -> Result<(Written, BTreeMap<OsString, blake3::Hash>)> {
         let seed = Seed {
             name: "rs".to_owned(),
             members: vec!["localhost:27017".to_owned()],
@@ -165,15 +191,44 @@ mod tests {
         .into();
         let options = Options {
             oplog_bytes: 1 << 30,
+            parallelism,
             ..Options::default()
         };
-        Ok(write(
+        let mut written = write(
             Reader::new(&mut frames.into_iter()),
             &claims,
             options,
             &Watch::default(),
-        )?
-        .remove(0))
+        )?;
+
+        let mut hashes = BTreeMap::new();
+        for file in std::fs::read_dir(directory.path())? {
+            let file = file?;
+            hashes.insert(file.file_name(), blake3::hash(&std::fs::read(file.path())?));
+        }
+        Ok((written.remove(0), hashes))
+    }
+
+    #[test]
+    fn the_files_are_the_same_on_any_number_of_cores() {
+        let rows = Vec::from_iter((0..20_000).map(|n| rawdoc! { "_id": n, "a": n * 7919 % 1000, "b": [1, 2] }));
+        let with_indexes = |definition: &mut Definition| {
+            definition
+                .indexes
+                .push(rawdoc! { "v": 2, "key": { "a": 1 }, "name": "a" });
+            definition
+                .indexes
+                .push(rawdoc! { "v": 2, "key": { "b": "2d" }, "name": "b" });
+        };
+
+        let files_on = |cores| {
+            written_on(Parallelism::new(cores, usize::MAX), 6, with_indexes, &rows)
+                .unwrap()
+                .1
+        };
+        let on_one = files_on(1);
+        assert!(on_one.len() > 6 * 4);
+        assert_eq!(files_on(16), on_one);
     }
 
     fn builders(copies: usize, index: RawDocumentBuf, rows: &[RawDocumentBuf]) -> Vec<Builder> {

@@ -216,6 +216,7 @@ impl Dbpath {
                 for_indexes: self.directory_for_indexes || conf.subdirectories.for_indexes,
             },
             builds_indexes: self.mongod.is_some(),
+            parallelism: crate::cores::of_command()?,
         };
         Ok(Some(Directories {
             root,

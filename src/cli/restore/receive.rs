@@ -22,7 +22,7 @@ use crate::cli::restore::archive::{broken_stream_error, final_state};
 use crate::output::bytes;
 use crate::signals;
 
-/// Pieces of up to 400 KiB that may wait, so that the next round of the writer arrives during the present one.
+/// Pieces of up to 400 KiB that may wait, so that the stream goes on while the writer begins a collection.
 const WAITING_PIECES: usize = 64;
 const SHOW_EVERY: Duration = Duration::from_millis(200);
 /// About what a document takes in three indexes and in their sort.

@@ -1,29 +1,30 @@
 //! Sorts the entries of an index: in memory while they fit, and else by merging sorted runs of a file.
 //!
-//! An entry is the length of its key and of its value (u16 each), the key and the value. The file has no name, so it
-//! disappears with the process.
+//! An entry is the length of its key and of its value (u16 each), the key and the value. The result comes in *stretches*: all keys
+//! of one are below those of the next, and any thread can put one in order.
+
+mod runs;
 
 use std::cmp::Ordering;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
-use std::fs::File;
-use std::io::{self, BufWriter, Seek, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use headwater_model::limits;
+use parking_lot::Mutex;
 use rayon::slice::ParallelSliceMut;
 
 use crate::error::Result;
+use crate::pool::Pool;
 use crate::report::Watch;
+use runs::Runs;
 
 /// The bytes of the two lengths at the start of an entry.
 const LENGTHS: usize = 4;
 /// Sorted entries are scattered in memory. This many are touched before they are used, so that their cache misses overlap.
 const FETCHED_AT_ONCE: usize = 64;
-/// The bytes that are read or written at once.
-const BUFFER_BYTES: usize = 64 << 10;
+/// A stretch has about this size, which stays in the cache of a core. Its last leaf is not full, which costs half a per cent.
+const STRETCH_BYTES: usize = limits::MIB;
 
 /// The entry at the start of some bytes.
 #[derive(Clone, Copy)]
@@ -110,10 +111,15 @@ impl Entries {
         }
     }
 
-    fn sorted(&mut self) -> impl Iterator<Item = Entry<'_>> {
+    /// Sorts on all threads of the pool that calls this.
+    fn sort(&mut self) {
         self.items.par_sort_unstable_by(|a, b| compare(&self.bytes, a, b));
+    }
+
+    /// The entries in a range of the items.
+    fn iter(&self, range: Range<usize>) -> impl Iterator<Item = Entry<'_>> {
         let entry = |item: &Item| Entry(&self.bytes[item.at..]);
-        self.items.chunks(FETCHED_AT_ONCE).flat_map(move |chunk| {
+        self.items[range].chunks(FETCHED_AT_ONCE).flat_map(move |chunk| {
             // This only loads the entries into the processor's cache; see `FETCHED_AT_ONCE`.
             std::hint::black_box(chunk.iter().map(|item| entry(item).size()).sum::<usize>());
             chunk.iter().map(entry)
@@ -121,118 +127,79 @@ impl Entries {
     }
 }
 
-/// Sorted runs, one after the other.
-struct Runs {
-    file: BufWriter<File>,
-    /// Where each run lies in the file.
-    ranges: Vec<Range<u64>>,
+/// Consecutive entries of an index.
+pub enum Stretch {
+    /// A range of entries that were sorted in memory.
+    Sorted(Arc<Entries>, Range<usize>),
+    /// Pieces of several runs, one after the other.
+    Pieces(Vec<u8>),
 }
 
-impl Runs {
-    fn create(directory: &Path) -> io::Result<Runs> {
-        Ok(Runs {
-            file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile_in(directory)?),
-            ranges: Vec::new(),
-        })
+impl Stretch {
+    /// Gives every key with its value, in ascending order.
+    pub fn for_each(self, mut take: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
+        self.for_each_entry(|entry| take(entry.key(), entry.value()))
     }
 
-    fn push(&mut self, entry: Entry<'_>) -> Result<()> {
-        Ok(self.file.write_all(&entry.0[..entry.size()])?)
-    }
+    fn for_each_entry(self, take: impl FnMut(Entry<'_>) -> Result<()>) -> Result<()> {
+        let bytes = match self {
+            Stretch::Sorted(entries, range) => return entries.iter(range).try_for_each(take),
+            Stretch::Pieces(bytes) => bytes,
+        };
 
-    fn end_run(&mut self) -> Result<()> {
-        self.file.flush()?;
-        let start = self.ranges.last().map_or(0, |last| last.end);
-        self.ranges.push(start..self.file.stream_position()?);
-        Ok(())
-    }
-
-    fn merge(&self, runs: &[Range<u64>], watch: &Watch, mut take: impl FnMut(Entry<'_>) -> Result<()>) -> Result<()> {
-        let file = self.file.get_ref();
-        let mut heap = BinaryHeap::new();
-        for run in runs {
-            let mut cursor = Box::<Cursor>::default();
-            cursor.unread = run.clone();
-            if cursor.load(file)? {
-                heap.push(cursor);
-            }
+        let mut items = Vec::new();
+        let mut at = 0;
+        while at < bytes.len() {
+            let entry = Entry(&bytes[at..]);
+            let prefix = prefix(entry.key());
+            items.push(Item { prefix, at });
+            at += entry.size();
         }
 
-        while let Some(mut least) = heap.peek_mut() {
-            watch.check()?;
-            take(least.entry())?;
-            least.at += least.entry().size();
-            if !least.load(file)? {
-                PeekMut::pop(least);
-            }
-        }
-        Ok(())
+        // The stable sort finds the sorted pieces, and only merges them.
+        items.sort_by(|a, b| compare(&bytes, a, b));
+        items.iter().map(|item| Entry(&bytes[item.at..])).try_for_each(take)
     }
 }
-
-/// Reads a run. Cursors are ordered in reverse of their keys, since `BinaryHeap` returns its greatest item first.
-#[derive(Default)]
-struct Cursor {
-    /// The part of the run in the file that has not been read into `buffer`.
-    unread: Range<u64>,
-    buffer: Vec<u8>,
-    /// The offset of the present entry in `buffer`.
-    at: usize,
-    prefix: Prefix,
-}
-
-impl Cursor {
-    fn entry(&self) -> Entry<'_> {
-        Entry(&self.buffer[self.at..])
-    }
-
-    /// Reads until the present entry is whole. Returns whether there is one.
-    #[inline]
-    fn load(&mut self, file: &File) -> io::Result<bool> {
-        while self.entry().0.len() < LENGTHS || self.entry().0.len() < self.entry().size() {
-            if self.unread.is_empty() {
-                return Ok(false);
-            }
-
-            self.buffer.drain(..std::mem::take(&mut self.at));
-            let kept = self.buffer.len();
-            let more = (self.unread.end - self.unread.start).min(BUFFER_BYTES as u64);
-            self.buffer.resize(kept + more as usize, 0);
-            file.read_exact_at(&mut self.buffer[kept..], self.unread.start)?;
-            self.unread.start += more;
-        }
-        self.prefix = prefix(self.entry().key());
-        Ok(true)
-    }
-}
-
-impl Ord for Cursor {
-    fn cmp(&self, other: &Cursor) -> Ordering {
-        let by_prefix = other.prefix.cmp(&self.prefix);
-        by_prefix.then_with(|| other.entry().key().cmp(self.entry().key()))
-    }
-}
-
-impl PartialOrd for Cursor {
-    fn partial_cmp(&self, other: &Cursor) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Cursor {
-    fn eq(&self, other: &Cursor) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Cursor {}
 
 /// All entries of an index.
 #[derive(Default)]
 pub struct Sorter {
     in_memory: Entries,
-    /// `None` until the first [`Sorter::spill`].
+    spill: Spill,
+}
+
+/// The entries that leave the memory, and those that have left it. Any thread can write them while the sorter takes new ones.
+#[derive(Clone, Default)]
+pub struct Spill(Arc<Mutex<Spilled>>);
+
+#[derive(Default)]
+struct Spilled {
+    leaving: Entries,
+    /// `None` until the first [`Spill::write`].
     runs: Option<Runs>,
+}
+
+impl Spill {
+    /// Writes the entries as a run.
+    pub fn write(&self, directory: &Path) -> Result<()> {
+        let Spilled { leaving, runs } = &mut *self.0.lock();
+        let runs = match runs {
+            Some(runs) => runs,
+            none => none.insert(Runs::create(directory)?),
+        };
+        leaving.sort();
+        leaving
+            .iter(0..leaving.count())
+            .try_for_each(|entry| runs.push(entry))?;
+
+        // The next run probably needs as much memory as this one, and no more is kept.
+        leaving.bytes.shrink_to_fit();
+        leaving.bytes.clear();
+        leaving.items.shrink_to_fit();
+        leaving.items.clear();
+        runs.end_run()
+    }
 }
 
 impl Sorter {
@@ -249,50 +216,53 @@ impl Sorter {
         self.in_memory.memory()
     }
 
-    /// Writes the entries in memory as a run.
-    pub fn spill(&mut self, directory: &Path) -> Result<()> {
-        let runs = match &mut self.runs {
-            Some(runs) => runs,
-            none => none.insert(Runs::create(directory)?),
-        };
-        self.in_memory.sorted().try_for_each(|entry| runs.push(entry))?;
-
-        // The next run probably needs as much memory as this one, and no more is kept.
-        self.in_memory.bytes.shrink_to_fit();
-        self.in_memory.bytes.clear();
-        self.in_memory.items.shrink_to_fit();
-        self.in_memory.items.clear();
-        runs.end_run()
+    /// Hands out the entries in memory. They must have been written before the next call, and before [`Sorter::finish`].
+    pub fn begin_spill(&mut self) -> Spill {
+        std::mem::swap(&mut self.in_memory, &mut self.spill.0.lock().leaving);
+        self.spill.clone()
     }
 
-    /// Gives every key with its value, in ascending order.
+    /// Whether some entries have left the memory. The others must then follow before [`Sorter::finish`].
+    pub fn has_spilled(&self) -> bool {
+        self.spill.0.lock().runs.is_some()
+    }
+
+    /// Gives all entries, in ascending stretches.
     pub fn finish(
-        mut self,
+        self,
         directory: &Path,
+        pool: &Pool,
         watch: &Watch,
-        mut take: impl FnMut(&[u8], &[u8]) -> Result<()>,
+        mut take: impl FnMut(Stretch) -> Result<()>,
     ) -> Result<()> {
-        if self.runs.is_some() {
-            self.spill(directory)?;
-        }
-        let Some(mut runs) = self.runs else {
-            return self
-                .in_memory
-                .sorted()
-                .try_for_each(|entry| take(entry.key(), entry.value()));
+        let Sorter { mut in_memory, spill } = self;
+        let runs = std::mem::take(&mut *spill.0.lock()).runs;
+        let Some(mut runs) = runs else {
+            pool.run(|| in_memory.sort());
+            return stretches_of(in_memory).try_for_each(|stretch| watch.check().and_then(|()| take(stretch)));
         };
-        drop(self.in_memory);
+        assert_eq!(in_memory.count(), 0, "the last entries were not spilled");
+        drop(in_memory);
 
         while limits::DBPATH_MERGED_RUNS_MAX.is_exceeded_by(runs.ranges.len()) {
             let mut longer = Runs::create(directory)?;
             for group in runs.ranges.chunks(limits::DBPATH_MERGED_RUNS_MAX.get()) {
-                runs.merge(group, watch, |entry| longer.push(entry))?;
+                runs.merge(group, watch, |stretch| {
+                    stretch.for_each_entry(|entry| longer.push(entry))
+                })?;
                 longer.end_run()?;
             }
             runs = longer;
         }
-        runs.merge(&runs.ranges, watch, |entry| take(entry.key(), entry.value()))
+        runs.merge(&runs.ranges, watch, &mut take)
     }
+}
+
+fn stretches_of(sorted: Entries) -> impl Iterator<Item = Stretch> {
+    let count = sorted.count();
+    let stretches = sorted.bytes.len().div_ceil(STRETCH_BYTES);
+    let sorted = Arc::new(sorted);
+    (0..stretches).map(move |n| Stretch::Sorted(sorted.clone(), n * count / stretches..(n + 1) * count / stretches))
 }
 
 #[cfg(test)]
@@ -303,6 +273,7 @@ mod tests {
     #[test]
     fn the_order_is_the_same_in_memory_and_after_one_or_two_merges() {
         let directory = tempfile::tempdir().unwrap();
+        let pool = Pool::new(Default::default()).unwrap();
         let entry = |number: usize| {
             let shared = if number.is_multiple_of(500) {
                 65_000
@@ -312,25 +283,31 @@ mod tests {
             let key = [&vec![0; shared][..], &derived_id::<8>("key", &number.to_le_bytes())].concat();
             (key, vec![7; number % 3 * shared / 2])
         };
-        let entries: Vec<_> = (0..4000).map(entry).collect();
+        let entries: Vec<_> = (0..100_000).map(entry).collect();
         let mut expected = entries.clone();
         expected.sort();
-        for run in [5000, 1000, 4000 / limits::DBPATH_MERGED_RUNS_MAX.get() / 2] {
+        for run in [200_000, 30_000, 100_000 / limits::DBPATH_MERGED_RUNS_MAX.get() / 2] {
             let (mut sorter, mut sorted) = (Sorter::default(), Vec::new());
             for (number, (key, value)) in entries.iter().enumerate() {
                 let mut one = Entries::default();
                 one.push(key, value).unwrap();
                 sorter.add(&one);
                 if (number + 1).is_multiple_of(run) {
-                    sorter.spill(directory.path()).unwrap();
+                    sorter.begin_spill().write(directory.path()).unwrap();
                     assert_eq!(sorter.memory(), 0);
                 }
             }
-            let collect = |key: &[u8], value: &[u8]| {
+            if sorter.has_spilled() {
+                sorter.begin_spill().write(directory.path()).unwrap();
+            }
+            let mut collect = |key: &[u8], value: &[u8]| {
                 sorted.push((key.to_vec(), value.to_vec()));
                 Ok(())
             };
-            sorter.finish(directory.path(), &Watch::default(), collect).unwrap();
+            let collect_all = |stretch: Stretch| stretch.for_each(&mut collect);
+            sorter
+                .finish(directory.path(), &pool, &Watch::default(), collect_all)
+                .unwrap();
             assert!(sorted == expected, "runs of {run}");
         }
         assert_eq!(Entries::default().push(&[0; 1 << 16], &[]), None);
