@@ -7,17 +7,20 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_host::Host;
 use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, DumpFile, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
 
 use crate::cli::progress::Progress;
 use crate::cli::{restore, restores};
-use crate::signals;
+use crate::{cores, signals};
 
 /// How long after the stream's end the service may take to report the restore as finished.
 const LAST_REPORT_WITHIN: Duration = Duration::from_secs(60);
@@ -81,21 +84,32 @@ impl Sink {
     }
 
     async fn download(&self, client: &Client, started: &RestoreView, progress: &mut Progress) -> Outcome<RestoreView> {
+        let host = cores::host(cores::of_command()?)?;
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
             .await?;
-        let mut writer = ArchiveWriter::begin(self, !started.plan.accounts.is_empty())?;
+        let mut writer = ArchiveWriter::begin(self, !started.plan.accounts.is_empty(), &host)?;
+
+        // The connection reads only one piece ahead, so a task empties it while this thread checks the earlier pieces.
+        let (arrived, mut pieces) = mpsc::channel(2 * host.parallelism().queue_length());
+        let receiving = host.spawn(async move {
+            while let Some(piece) = next_piece(&mut stream).await? {
+                // Sending fails only if the download has been given up, which also ends this task.
+                _ = arrived.send(piece).await;
+            }
+            Outcome::Ok(())
+        });
 
         let mut received = 0;
-        while let Some(piece) = next_piece(&mut stream).await.transpose() {
-            let Ok(piece) = piece else {
-                return Err(broken_stream_error(client, started.id).await);
-            };
-            writer.write(&piece).await?;
+        while let Some(piece) = pieces.recv().await {
+            received += piece.len() as u64;
+            writer.write(piece).await?;
             // With a slow disk the next piece is always there, and Ctrl-C would never be seen.
             tokio::task::yield_now().await;
-            received += piece.len() as u64;
             progress.show("receiving", received, started.bytes_total);
+        }
+        if !matches!(receiving.await, Ok(Ok(()))) {
+            return Err(broken_stream_error(client, started.id).await);
         }
 
         writer.make_durable().await?;
@@ -159,7 +173,7 @@ enum ArchiveWriter {
 
 impl ArchiveWriter {
     /// Creates the file or directory together with the guard that removes it. It is not async, so Ctrl-C cannot come in between.
-    fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
+    fn begin(sink: &Sink, has_accounts: bool, host: &Host) -> Outcome<Self> {
         match sink {
             Sink::Stdout => Ok(ArchiveWriter::Stdout(tokio::io::stdout())),
             Sink::File(path) => {
@@ -169,14 +183,13 @@ impl ArchiveWriter {
                     .create_new(true)
                     .mode(file_mode(has_accounts))
                     .open(&temporary.path);
+                let made = made.and_then(|file| DumpFile::new(file, host));
                 let file = made.map_err(|error| file_error("make", &temporary.path, &error))?;
-                Ok(ArchiveWriter::File {
-                    file: DumpFile::new(file),
-                    temporary,
-                })
+                Ok(ArchiveWriter::File { file, temporary })
             }
             Sink::Directory(path) => {
-                let extraction = ArchiveToDirectory::create(path).map_err(|error| extraction_error(path, &error))?;
+                let extraction =
+                    ArchiveToDirectory::create(path, host).map_err(|error| extraction_error(path, &error))?;
                 Ok(ArchiveWriter::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
@@ -186,14 +199,15 @@ impl ArchiveWriter {
         }
     }
 
-    async fn write(&mut self, piece: &[u8]) -> Outcome {
+    async fn write(&mut self, piece: Bytes) -> Outcome {
         match self {
-            ArchiveWriter::Stdout(out) => out.write_all(piece).await.map_err(|error| stdout_error(&error)),
+            ArchiveWriter::Stdout(out) => out.write_all(&piece).await.map_err(|error| stdout_error(&error)),
             ArchiveWriter::File { file, temporary } => file
                 .append(piece)
+                .await
                 .map_err(|error| file_error("write", &temporary.path, &error)),
             ArchiveWriter::Directory { extraction, path, .. } => extraction
-                .write(piece)
+                .write(&piece)
                 .await
                 .map_err(|error| extraction_error(path, &error)),
         }
@@ -325,12 +339,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.archive");
         let names = || std::fs::read_dir(dir.path()).unwrap().count();
-        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false).unwrap();
-        writing.write(b"half").await.unwrap();
+        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false, &Host::real().unwrap()).unwrap();
+        writing.write("half".into()).await.unwrap();
         drop(writing);
         assert_eq!(names(), 0);
-        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false).unwrap();
-        writing.write(b"whole").await.unwrap();
+        let mut writing = ArchiveWriter::begin(&Sink::File(target.clone()), false, &Host::real().unwrap()).unwrap();
+        writing.write("whole".into()).await.unwrap();
         writing.make_durable().await.unwrap();
         writing.keep().await.unwrap();
         assert_eq!(names(), 1);

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use futures::future::try_join_all;
+use headwater_host::Host;
 use headwater_model::Namespace;
 use tokio::fs::{self, File};
 
@@ -123,6 +125,7 @@ fn parent(path: &Path) -> &Path {
 
 /// Writes the files of a dump directory.
 pub struct DirectoryWriter {
+    host: Host,
     root: PathBuf,
     partial: PathBuf,
     open: BTreeMap<PathBuf, DumpFile>,
@@ -134,12 +137,13 @@ pub struct DirectoryWriter {
 
 impl DirectoryWriter {
     /// Creates the partial directory, if [`check_root`] allows it.
-    pub fn create(root: &Path) -> Result<Self, DirectoryError> {
+    pub fn create(root: &Path, host: &Host) -> Result<Self, DirectoryError> {
         check_root(root)?;
         let partial = partial_of(root);
         std::fs::create_dir_all(parent(&partial)).map_err(io(parent(&partial)))?;
         match std::fs::create_dir(&partial) {
             Ok(()) => Ok(DirectoryWriter {
+                host: host.clone(),
                 root: root.to_owned(),
                 partial,
                 open: BTreeMap::new(),
@@ -159,19 +163,19 @@ impl DirectoryWriter {
         });
         let path = self.partial.join("prelude.json");
         let name = Namespace::new("prelude", "json");
-        self.append_to(&name, path.clone(), text.to_string().as_bytes()).await?;
+        self.append_to(&name, path.clone(), text.to_string().into()).await?;
         self.close_file(path).await
     }
 
     /// Writes the metadata file of a collection or view.
     pub async fn metadata(&mut self, namespace: &Namespace, text: &str) -> Result<(), DirectoryError> {
         let path = self.path(namespace, ".metadata.json")?;
-        self.append_to(namespace, path.clone(), text.as_bytes()).await?;
+        self.append_to(namespace, path.clone(), text.to_owned().into()).await?;
         self.close_file(path).await
     }
 
     /// Appends documents. Empty `bytes` still create the file.
-    pub async fn documents(&mut self, namespace: &Namespace, bytes: &[u8]) -> Result<(), DirectoryError> {
+    pub async fn documents(&mut self, namespace: &Namespace, bytes: Bytes) -> Result<(), DirectoryError> {
         let path = self.path(namespace, ".bson")?;
         self.append_to(namespace, path, bytes).await
     }
@@ -225,7 +229,7 @@ impl DirectoryWriter {
             .join(format!("{}{ending}", file_name(&namespace.coll))))
     }
 
-    async fn append_to(&mut self, namespace: &Namespace, path: PathBuf, bytes: &[u8]) -> Result<(), DirectoryError> {
+    async fn append_to(&mut self, namespace: &Namespace, path: PathBuf, bytes: Bytes) -> Result<(), DirectoryError> {
         if !self.open.contains_key(&path) {
             if self.open.len() >= OPEN_MAX
                 && let Some(other) = self.open.keys().next().cloned()
@@ -241,7 +245,7 @@ impl DirectoryWriter {
             let has_accounts =
                 namespace.db == "admin" && matches!(namespace.coll.as_str(), "system.users" | "system.roles");
             let opened = std::fs::OpenOptions::new()
-                .append(true)
+                .write(true)
                 .create_new(is_new)
                 .mode(file_mode(has_accounts))
                 .open(&path);
@@ -252,19 +256,23 @@ impl DirectoryWriter {
                 },
                 _ => io(&path)(error),
             })?;
-            self.open.insert(path.clone(), DumpFile::new(file));
+            let file = DumpFile::new(file, &self.host).map_err(io(&path))?;
+            self.open.insert(path.clone(), file);
         }
 
         match self.open.get_mut(&path) {
-            Some(file) => file.append(bytes).map_err(io(&path)),
+            Some(file) => file.append(bytes).await.map_err(io(&path)),
             None => Ok(()),
         }
     }
 
     async fn close_file(&mut self, path: PathBuf) -> Result<(), DirectoryError> {
-        let Some(file) = self.open.remove(&path) else {
+        let Some(mut file) = self.open.remove(&path) else {
             return Ok(());
         };
+        // The file may be opened again, and is then continued at its end.
+        file.flush().await.map_err(io(&path))?;
+
         self.unsynced.push((path, file));
         if self.unsynced.len() >= SYNCED_AT_ONCE {
             self.sync_files().await?;
@@ -273,7 +281,7 @@ impl DirectoryWriter {
     }
 
     async fn sync_files(&mut self) -> Result<(), DirectoryError> {
-        let sync = |(path, file): (PathBuf, DumpFile)| async move { file.sync().await.map_err(io(&path)) };
+        let sync = |(path, mut file): (PathBuf, DumpFile)| async move { file.sync().await.map_err(io(&path)) };
         try_join_all(self.unsynced.drain(..).map(sync)).await.map(drop)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bson::{Document, doc};
 use bytes::Bytes;
 use futures::StreamExt;
+use headwater_host::Host;
 use headwater_model::Namespace;
 use headwater_point::naming::{Chosen, Selection, choose};
 use headwater_point::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
@@ -257,7 +258,7 @@ fn an_archive_becomes_a_dump_directory() {
     let chosen = choose_all(&held, views);
     let bytes = written(held, chosen).unwrap();
     let extract = async |bytes: &[u8]| {
-        let mut extraction = ArchiveToDirectory::create(&root)?;
+        let mut extraction = ArchiveToDirectory::create(&root, &Host::real().unwrap())?;
         for chunk in bytes.chunks(50) {
             extraction.write(chunk).await?;
         }
@@ -324,8 +325,8 @@ fn a_database_name_that_leads_out_of_the_directory_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     for db in ["..", ".", "", "a/b", "/etc"] {
         let refused = run(async {
-            let mut writer = DirectoryWriter::create(&folder.path().join("dump"))?;
-            writer.documents(&Namespace::new(db, "c"), &[]).await
+            let mut writer = DirectoryWriter::create(&folder.path().join("dump"), &Host::real().unwrap())?;
+            writer.documents(&Namespace::new(db, "c"), Bytes::new()).await
         });
         assert!(matches!(refused, Err(DirectoryError::Database(_))), "{db:?}");
         std::fs::remove_dir_all(folder.path().join("dump.partial")).unwrap();
@@ -359,14 +360,14 @@ fn two_collections_never_have_the_same_file() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("dump");
-        let mut writer = DirectoryWriter::create(&root).unwrap();
+        let mut writer = DirectoryWriter::create(&root, &Host::real().unwrap()).unwrap();
         let orders = Namespace::new("shop", "orders");
-        writer.documents(&orders, b"one").await.unwrap();
+        writer.documents(&orders, "one".into()).await.unwrap();
         writer.end(&orders).await.unwrap();
-        writer.documents(&orders, b"two").await.unwrap();
+        writer.documents(&orders, "two".into()).await.unwrap();
         std::fs::write(folder.path().join("dump.partial/shop/people.bson"), "").unwrap();
         let people = writer
-            .documents(&Namespace::new("shop", "people"), b"x")
+            .documents(&Namespace::new("shop", "people"), "x".into())
             .await
             .unwrap_err();
         assert!(people.to_string().contains("--ns-rename"), "{people}");
@@ -384,7 +385,7 @@ fn many_documents_in_a_chunk_are_counted_written_and_checked() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().join("dump");
     let extracted = run(async {
-        let mut extraction = ArchiveToDirectory::create(&root)?;
+        let mut extraction = ArchiveToDirectory::create(&root, &Host::real().unwrap())?;
         for chunk in bytes.chunks(77_777) {
             extraction.write(chunk).await?;
         }
@@ -407,7 +408,7 @@ fn a_new_volume_takes_a_dump() {
     let chosen = choose_all(&held, Vec::new());
     let bytes = written(held, chosen).unwrap();
     let extract = async {
-        let mut extraction = ArchiveToDirectory::create(volume.path())?;
+        let mut extraction = ArchiveToDirectory::create(volume.path(), &Host::real().unwrap())?;
         extraction.write(&bytes).await?;
         assert!(!volume.path().join("d").exists(), "it must not look complete");
         extraction.finish().await

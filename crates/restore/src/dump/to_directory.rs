@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use bytes::Bytes;
+use headwater_host::Host;
+
 use super::archive::{Entry, EntryType};
 use super::directory::{DirectoryError, DirectoryWriter};
 use super::parser::{ArchiveError, ArchiveParser, Event};
@@ -36,10 +39,10 @@ pub struct ArchiveToDirectory {
 
 impl ArchiveToDirectory {
     /// Creates the partial directory, if [`check_root`](super::check_root) allows it.
-    pub fn create(root: &Path) -> Result<Self, ExtractError> {
+    pub fn create(root: &Path, host: &Host) -> Result<Self, ExtractError> {
         Ok(ArchiveToDirectory {
             parser: ArchiveParser::default(),
-            writer: DirectoryWriter::create(root)?,
+            writer: DirectoryWriter::create(root, host)?,
             entries: Vec::new(),
             extracted: Extracted::default(),
         })
@@ -73,7 +76,7 @@ impl ArchiveToDirectory {
             }
             Event::Documents(index, documents) => {
                 self.writer
-                    .documents(&self.entries[index].data_name(), &documents.bytes)
+                    .documents(&self.entries[index].data_name(), documents.bytes)
                     .await?;
                 self.extracted.documents += documents.count;
             }
@@ -81,7 +84,7 @@ impl ArchiveToDirectory {
             Event::End(index) => {
                 // An empty collection needs a file too.
                 let name = self.entries[index].data_name();
-                self.writer.documents(&name, &[]).await?;
+                self.writer.documents(&name, Bytes::new()).await?;
                 self.writer.end(&name).await?;
             }
         }
