@@ -109,6 +109,8 @@ pub struct Settings {
     pub writers: usize,
     /// Collections that are loaded at once.
     pub collections: usize,
+    /// Shards of a new cluster that are loaded at once.
+    pub shards: usize,
     /// Whether collections that exist at the target are replaced. Otherwise they make the load fail.
     pub drop: bool,
     /// Whether a replacement may be built under a temporary name. A daemon before feature level 3 could not resume that.
@@ -141,6 +143,7 @@ impl Settings {
         Settings {
             writers: 4,
             collections: 4,
+            shards: headwater_model::Parallelism::default().shards_loaded(),
             drop: false,
             sets_aside: true,
             takes_mongos: true,

@@ -43,9 +43,6 @@ use freshness::Member;
 pub use freshness::unsupported;
 pub use old_cluster::OldCluster;
 
-/// Shards that are loaded at once.
-const SHARDS_AT_ONCE: usize = 2;
-
 /// The targets that become the new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
@@ -91,7 +88,7 @@ pub async fn rebuild(
             .await
         }
     });
-    let shards = shards.buffer_unordered(SHARDS_AT_ONCE);
+    let shards = shards.buffer_unordered(settings.shards);
     let shards: Vec<Loaded> = shards.try_collect().await?;
     let initial = Loaded {
         remarks: old.planned.remarks.clone(),
@@ -111,19 +108,20 @@ pub async fn rebuild(
     loaded = merge_results(loaded, config_load.await?);
 
     // The first shard may have been loaded hours ago. Once it has joined, only routers may be asked.
-    for (owned, chosen) in &old.shards {
-        let shard = owned.shard();
-        let observer = progress.of_shard(shard);
-        confirm_again(
-            owned,
-            chosen,
-            target_of(new, shard)?,
-            &settings,
-            progress.cursor_of(shard),
-            &observer,
-        )
+    let confirmations = stream::iter(&old.shards).map(|(owned, chosen)| {
+        let progress = &progress;
+        let settings = &settings;
+        async move {
+            let shard = owned.shard();
+            let target = target_of(new, shard)?;
+            let observer = progress.of_shard(shard);
+            confirm_again(owned, chosen, target, settings, progress.cursor_of(shard), &observer).await
+        }
+    });
+    confirmations
+        .buffer_unordered(settings.shards)
+        .try_collect::<()>()
         .await?;
-    }
 
     progress.step(Step::Indexes);
     tables::write(&old.catalog, &new.config, &members, &mut loaded).await?;

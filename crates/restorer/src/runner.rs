@@ -316,7 +316,10 @@ async fn carry_out(
     let stored = stored_request(id, &restore)?;
     let cursor = cursors::read(&set, id, &restore).await?;
     let has_begun = !restore.cursor_json.is_empty();
-    let settings = |version: &str| load_settings(&stored.request, version, set.ctx.control.state().level);
+    let settings = |version: &str| headwater_restore::load::Settings {
+        shards: set.ctx.host.parallelism().shards_loaded(),
+        ..load_settings(&stored.request, version, set.ctx.control.state().level)
+    };
 
     let ended = match &stored.request.to {
         Destination::Archive | Destination::Dbpath(_) => {
