@@ -290,7 +290,7 @@ impl Builder {
     ) -> Result<(), HeadError> {
         let from = range.start.as_ref();
         if limits::OVERLAPPING_RUNS_MAX.is_exceeded_by(runs.len()) {
-            let cursors = tree::cursors(&self.blocks, runs.iter(), from, Expected::Interleaved);
+            let cursors = tree::cursors(&self.blocks, runs.iter(), from, Expected::AllCompressed);
             return interleave::merge(cursors, range, writer).await;
         }
 

@@ -1,4 +1,4 @@
-//! Divides a scan into ranges of keys, so that several cores can merge the layers and apply the changes.
+//! Divides a scan into ranges of keys, so that several cores can decompress the leaves, merge the layers and apply the changes.
 //!
 //! One reader takes the leaves of all layers in the order of their last keys, so the store gets the same requests as from one
 //! scan. A range owns its leaves. A leaf that reaches beyond the end of a range belongs to the next range too.
@@ -15,19 +15,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, Fetched};
 
 use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::merge::Run;
 use crate::scan::{self, Scan, Scanned, Source};
-use crate::tree::{Cursor, Expected, RawLeaf};
+use crate::tree::{Cursor, Expected, RawLeaf, memory_of, read_ahead_share};
 
 /// The ranges of a collection, in the order of keys. Unlike a [`Scan`], this can neither name nor skip a lost range.
 pub struct Ranges {
     blocks: Arc<dyn Blocks>,
     /// Oldest first, each with its next leaf if that is read.
     layers: Vec<(Cursor, Option<RawLeaf>)>,
+    /// The size of each layer.
+    layer_bytes: Vec<u64>,
     /// The records in memory, which are newer than the layers.
     memtables: Vec<std::vec::IntoIter<(Bytes, Record)>>,
     /// The least key of the next range.
@@ -38,9 +40,11 @@ pub struct Ranges {
     source: Source,
 }
 
-/// The documents between two keys. Reading them needs no store.
+/// The documents between two keys. Reading them needs the store only for leaves that could not be read ahead.
 pub struct Range {
     scan: Scan,
+    /// The blocks of `scan`.
+    blocks: Vec<Fetched>,
     /// Its last key, which need not be that of a document; `None` for the last range.
     pub last: Option<DocumentKey>,
     /// The size of the leaves that end in it.
@@ -56,7 +60,7 @@ impl Ranges {
     ) -> Ranges {
         let mut layers = Vec::new();
         let mut memtables = Vec::new();
-        for run in scan::runs(blocks, collection, from.clone(), Expected::All) {
+        for run in scan::runs(blocks, collection, from.clone(), Expected::AllCompressed) {
             match run {
                 Run::Tree(cursor) => layers.push((cursor, None)),
                 Run::Memory(records) => memtables.push(records),
@@ -66,12 +70,31 @@ impl Ranges {
         Ranges {
             blocks: blocks.clone(),
             layers,
+            layer_bytes: collection.layers.iter().map(|layer| layer.root.bytes).collect(),
             memtables,
             from: from.map(|key| key.0),
             target_bytes,
             has_ended: false,
             source: Source::of(collection),
         }
+    }
+
+    /// The size of all layers.
+    pub fn stored_bytes(&self) -> u64 {
+        self.layer_bytes.iter().sum()
+    }
+
+    /// Lets all layers together read so many bytes ahead.
+    pub fn resize_read_ahead(&mut self, window: u64) {
+        let total = self.stored_bytes();
+        for ((cursor, _), bytes) in self.layers.iter_mut().zip(&self.layer_bytes) {
+            cursor.resize_read_ahead(read_ahead_share(window, *bytes, total));
+        }
+    }
+
+    /// How often it has waited for leaves that it had requested ahead.
+    pub fn waits(&self) -> u64 {
+        self.layers.iter().map(|(cursor, _)| cursor.waits()).sum()
     }
 
     /// Reads the leaves of the next range; `None` after the last.
@@ -87,12 +110,16 @@ impl Ranges {
                 break None;
             };
             let last = entry.last.clone();
-            bytes += block.len() as u64;
+            bytes += memory_of(&entry);
             leaves[layer].push((entry, block));
             if bytes >= self.target_bytes {
                 break Some(last);
             }
         };
+
+        let next_leaves = self.layers.iter().filter_map(|(_, next)| next.as_ref());
+        let all_leaves = leaves.iter().flatten().chain(next_leaves);
+        let blocks = all_leaves.filter_map(|(_, block)| block.clone()).collect();
 
         // The next leaf of each layer may begin within this range, so the range gets a copy of it.
         let layers = leaves.into_iter().zip(&self.layers).map(|(mut leaves, (_, next))| {
@@ -109,7 +136,12 @@ impl Ranges {
         let last = last.map(DocumentKey);
         self.from = last.as_ref().map(|last| last.successor().0);
         self.has_ended = last.is_none();
-        Ok(Some(Range { scan, last, bytes }))
+        Ok(Some(Range {
+            scan,
+            blocks,
+            last,
+            bytes,
+        }))
     }
 
     /// The leaf of any layer that ends first.
@@ -133,6 +165,12 @@ impl Ranges {
 }
 
 impl Range {
+    /// The decompression of its leaves, which is most of the work of [`Range::decode`], for a caller with a better thread for that.
+    pub fn take_decompression(&mut self) -> impl FnOnce() + Send + use<> {
+        let blocks = std::mem::take(&mut self.blocks);
+        move || blocks.iter().for_each(|block| drop(block.open()))
+    }
+
     /// Its documents, in the order of keys.
     pub async fn decode(mut self) -> Result<Vec<Scanned>, HeadError> {
         let mut documents = Vec::new();

@@ -70,14 +70,19 @@ pub(crate) fn cursors<'a>(
     };
 
     let cursor = |(root, expected): (&Root, Expected)| {
-        let share = (limits::READ_AHEAD_BYTES as f64 * root.bytes as f64 / total.max(1) as f64) as u64;
-        Cursor::new(blocks.clone(), Some(root), from.cloned())
-            .reading_ahead(expected, share.max(limits::READ_AHEAD_MIN_BYTES))
+        let share = read_ahead_share(limits::READ_AHEAD_BYTES, root.bytes, total);
+        Cursor::new(blocks.clone(), Some(root), from.cloned()).reading_ahead(expected, share)
     };
     roots
         .zip(std::iter::once(expected).chain(std::iter::repeat(of_others)))
         .map(cursor)
         .collect()
+}
+
+/// The part of a window that a tree of `bytes` gets, among trees of `total` bytes.
+pub(crate) fn read_ahead_share(window: u64, bytes: u64, total: u64) -> u64 {
+    let share = window as f64 * bytes as f64 / total.max(1) as f64;
+    (share as u64).max(limits::READ_AHEAD_MIN_BYTES)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 mod advance;
 mod detached;
+mod parallel;
 mod rows;
 mod stand_in;
 
@@ -17,12 +18,12 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep};
-use headwater_host::spawn::Spawn;
+use headwater_host::Host;
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::touched;
-use headwater_store::blocks::{Blocks, ReadPattern, Reading};
+use headwater_store::blocks::{Blocks, Fetched, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
@@ -90,6 +91,36 @@ struct Overlay {
     scratch: Arc<dyn Blocks>,
 }
 
+impl Overlay {
+    /// Reads each block from the store that has it.
+    fn read_from_both<Block: Send + Sync + 'static>(
+        &self,
+        ids: Vec<BlockId>,
+        read: impl Fn(&dyn Blocks, Vec<BlockId>) -> Reading<Block>,
+    ) -> Reading<Block> {
+        let is_in_scratch: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
+        let ids_where = |wanted: bool| {
+            Vec::from_iter(
+                ids.iter()
+                    .zip(&is_in_scratch)
+                    .filter(|(_, is_new)| **is_new == wanted)
+                    .map(|(id, _)| *id),
+            )
+        };
+
+        let new = read(&*self.scratch, ids_where(true));
+        let old = read(&*self.repository, ids_where(false));
+        Box::pin(async move {
+            let mut new = new.await.into_iter();
+            let mut old = old.await.into_iter();
+            is_in_scratch
+                .into_iter()
+                .map(|is_new| if is_new { new.next()? } else { old.next()? })
+                .collect()
+        })
+    }
+}
+
 #[async_trait]
 impl Blocks for Overlay {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
@@ -105,26 +136,11 @@ impl Blocks for Overlay {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>, pattern: ReadPattern) -> Reading {
-        let is_in_scratch: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
-        let ids_where = |wanted: bool| {
-            Vec::from_iter(
-                ids.iter()
-                    .zip(&is_in_scratch)
-                    .filter(|(_, is_new)| **is_new == wanted)
-                    .map(|(id, _)| *id),
-            )
-        };
+        self.read_from_both(ids, |blocks, ids| blocks.read_ahead(ids, pattern))
+    }
 
-        let new = self.scratch.read_ahead(ids_where(true), pattern);
-        let old = self.repository.read_ahead(ids_where(false), pattern);
-        Box::pin(async move {
-            let mut new = new.await.into_iter();
-            let mut old = old.await.into_iter();
-            is_in_scratch
-                .into_iter()
-                .map(|is_new| if is_new { new.next()? } else { old.next()? })
-                .collect()
-        })
+    fn fetch_ahead(&self, ids: Vec<BlockId>) -> Reading<Fetched> {
+        self.read_from_both(ids, |blocks, ids| blocks.fetch_ahead(ids))
     }
 
     fn contains(&self, id: BlockId) -> bool {
@@ -153,7 +169,7 @@ pub struct PointInTimeData {
     collections: Vec<PointInTimeCollection>,
     source_version: String,
     undecided: Option<Undecided>,
-    spawn: Option<Arc<dyn Spawn>>,
+    host: Option<Host>,
     stand_in: Option<StandIn>,
     /// Whether the readers of capped collections may write to scratch storage.
     sorts_in_scratch: bool,
@@ -334,7 +350,7 @@ async fn materialize_unboxed(
         collections,
         source_version,
         undecided,
-        spawn: None,
+        host: None,
         stand_in: None,
         sorts_in_scratch,
     })
@@ -489,10 +505,10 @@ pub fn described(
 }
 
 impl PointInTimeData {
-    /// Lets [`Source::rows`] decode large collections in parallel tasks.
-    pub fn decoding_in(self, spawn: Arc<dyn Spawn>) -> PointInTimeData {
-        let spawn = Some(spawn);
-        PointInTimeData { spawn, ..self }
+    /// Lets [`Source::rows`] decode large collections on all cores.
+    pub fn decoding_in(self, host: Host) -> PointInTimeData {
+        let host = Some(host);
+        PointInTimeData { host, ..self }
     }
 
     /// Lets [`Source::rows`] turn to another image where this one is damaged.
@@ -578,7 +594,7 @@ impl Source for PointInTimeData {
         let rows: Box<dyn Rows + 'a> = if capped {
             Box::new(CappedRows::new(&self.head, uuid, after.clone(), self.sorts_in_scratch))
         } else {
-            Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.spawn.as_deref()).map_err(source_error)?)
+            Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.host.as_ref()).map_err(source_error)?)
         };
 
         Ok(match &self.stand_in {

@@ -28,8 +28,6 @@ use super::request::selection;
 use crate::pipe::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
 use crate::stored::{StoredRequest, stored_lists, stored_request};
 
-/// How many pieces of an archive may wait for a slow reader.
-const ARCHIVE_CHUNKS: usize = 4;
 /// How often the progress of a reader is reported to the control state.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to retry the report of the end while there is no quorum. The reader waits a minute for it.
@@ -51,7 +49,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
         plan_of_restore(set, &stored.request.at, Some(restore)).await?;
     }
 
-    let (writer, stream) = pipe(ARCHIVE_CHUNKS);
+    let (writer, stream) = pipe(set.ctx.host.parallelism().queue_length());
     let task = stream_and_record(set.clone(), id, restore.clone(), stored, writer);
     // Detached, since it records the end of the restore after the reader has gone.
     set.ctx.host.spawn(task).detach();

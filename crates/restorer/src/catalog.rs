@@ -25,7 +25,7 @@ use headwater_protocol::error::RequestError;
 
 use super::history::{History, steps};
 use super::materialize::definitions_at;
-use super::members::{Members, concurrently, refused};
+use super::members::{Members, refused};
 use super::plan::plan_at;
 
 /// What is read of a member.
@@ -131,7 +131,7 @@ pub async fn resolve<O: Opener>(
         );
         opening.push(shard.boxed());
     }
-    let shards = concurrently(opening).await?;
+    let shards = members.concurrently(opening).await?;
 
     let others = shards.iter().filter(|shard| shard.set.id != members.config.id);
     let mut plans = vec![(members.config.clone(), config_plan)];
@@ -141,7 +141,7 @@ pub async fn resolve<O: Opener>(
     let mut histories = Histories::new();
     if shards.iter().any(|shard| !shard.operations.is_empty()) {
         let reading = Vec::from_iter(plans.iter().map(|(set, plan)| History::of(set, plan).boxed()));
-        let read = concurrently(reading).await?;
+        let read = members.concurrently(reading).await?;
         histories.extend(plans.iter().map(|(set, _)| set.id.clone()).zip(read));
     }
 

@@ -19,7 +19,7 @@ use super::expiry::{attribute_to_expiry, retry_if_expired};
 use super::history::steps;
 use super::inventory::inventory;
 use super::materialize::definitions_at;
-use super::members::{Members, concurrently, refused};
+use super::members::{Members, refused};
 use super::shared::{coalesce, intersect};
 use crate::not_restorable::not_restorable;
 
@@ -203,7 +203,7 @@ pub async fn cluster_time(members: &Members, at: &At) -> Result<At, RequestError
 async fn latest(members: &Members) -> Result<At, RequestError> {
     let mut all = Vec::new();
     let listing = Vec::from_iter(members.sets.values().map(|set| inventory(set).boxed()));
-    for (name, (bases, ranges, _)) in members.sets.keys().zip(concurrently(listing).await?) {
+    for (name, (bases, ranges, _)) in members.sets.keys().zip(members.concurrently(listing).await?) {
         all.extend(restorable(&bases, &ranges).into_iter().map(|range| (name, range)));
     }
 

@@ -30,7 +30,7 @@ pub async fn materialize(
     extent: Extent,
 ) -> Result<PointInTimeData, RequestError> {
     let data = materialize_from(set, plan, blocks(set), scratch, extent).await?;
-    Ok(data.decoding_in(set.ctx.host.spawn.clone()))
+    Ok(data.decoding_in(set.ctx.host.clone()))
 }
 
 /// Like [`materialize`], and reads the blocks of the replica set through `repository`.
@@ -52,7 +52,7 @@ pub async fn materialize_as_planned(
     extent: Extent,
 ) -> Result<PointInTimeData, RequestError> {
     let data = replay_documents(set, plan, blocks(set), scratch, extent).await?;
-    Ok(data.decoding_in(set.ctx.host.spawn.clone()))
+    Ok(data.decoding_in(set.ctx.host.clone()))
 }
 
 /// The names at a plan's instant, and the documents that define something.

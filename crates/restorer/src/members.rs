@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt};
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
-use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 /// The replica sets of a cluster, opened for reading. Only [`super::eras`] says which of them it had at an instant.
@@ -70,6 +70,15 @@ impl Members {
         names.members(try_join_all(opening).await?)
     }
 
+    /// The results of work on members, in their order. Several run at once, so that their waits for the store overlap.
+    pub(super) async fn concurrently<T>(
+        &self,
+        work: Vec<BoxFuture<'_, Result<T, RequestError>>>,
+    ) -> Result<Vec<T>, RequestError> {
+        let at_once = self.config.ctx.host.parallelism().members_opened();
+        futures::stream::iter(work).buffered(at_once).try_collect().await
+    }
+
     /// The backup behind a row of `config.shards`. The name of a shard may pass from one replica set to another.
     pub(super) fn backup_of(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, RequestError> {
         self.sets.get(set).ok_or_else(|| {
@@ -84,10 +93,4 @@ impl Members {
 /// The error for a point in time that cannot be restored.
 pub fn refused(message: String) -> RequestError {
     RequestError::new(RequestErrorKind::NotRestorable, message)
-}
-
-/// The results of work on members, in their order. Several run at once, so that their waits for the store overlap.
-pub(super) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, RequestError>>>) -> Result<Vec<T>, RequestError> {
-    let running = futures::stream::iter(work).buffered(limits::MEMBERS_OPENED_AT_ONCE);
-    running.try_collect().await
 }

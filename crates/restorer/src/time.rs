@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::eras::shards_at;
 use crate::inventory::{inventory, shortened};
-use crate::members::{Members, concurrently};
+use crate::members::Members;
 use crate::not_restorable::{mention_damage, not_restorable};
 use crate::subject::Subject;
 
@@ -98,7 +98,7 @@ pub(crate) async fn of_cluster(members: &Members, ms: i64) -> Result<Resolved, R
         planning.push(plan_at_time(members.backup_of(&shard, &set)?, ms).boxed());
     }
 
-    let of_shards = concurrently(planning).await?;
+    let of_shards = members.concurrently(planning).await?;
     let mut of_members = vec![of_config];
     of_members.extend(of_shards.into_iter().map(|(_, located)| located));
     Ok(combine_members(&of_members))

@@ -1,6 +1,7 @@
 //! The interface of a blockstore that a head uses.
 
 use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,12 +13,16 @@ use crate::objects::StoreError;
 /// Blocks that are being read, in the order in which they were requested.
 pub type Reading<Block = Bytes> = Pin<Box<dyn Future<Output = Vec<Option<Block>>> + Send + Sync>>;
 
-/// A block that has arrived, and may still have to be decompressed and verified.
-pub struct Fetched(Box<dyn FnOnce() -> Option<Bytes> + Send + Sync>);
+/// Decompresses and verifies a block.
+type Unpack = Box<dyn FnOnce() -> Option<Bytes> + Send>;
+
+/// A block that has arrived, and may still have to be decompressed and verified. Its clones do that only once.
+#[derive(Clone)]
+pub struct Fetched(Arc<LazyLock<Option<Bytes>, Unpack>>);
 
 impl Fetched {
-    pub(crate) fn new(open: impl FnOnce() -> Option<Bytes> + Send + Sync + 'static) -> Self {
-        Fetched(Box::new(open))
+    pub(crate) fn new(unpack: impl FnOnce() -> Option<Bytes> + Send + 'static) -> Self {
+        Fetched(Arc::new(LazyLock::new(Box::new(unpack))))
     }
 
     /// Wraps blocks that arrive verified.
@@ -27,8 +32,8 @@ impl Fetched {
     }
 
     /// The verified bytes. After `None`, [`Blocks::get`] reads the block, or names the error.
-    pub fn open(self) -> Option<Bytes> {
-        (self.0)()
+    pub fn open(&self) -> Option<Bytes> {
+        LazyLock::force(&self.0).clone()
     }
 }
 

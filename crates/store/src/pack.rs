@@ -26,6 +26,7 @@ mod live_blocks;
 mod open;
 mod read_ahead;
 mod repair;
+mod spare;
 mod state;
 mod stats;
 mod table;
@@ -46,6 +47,7 @@ use headwater_host::memory_pool::MemoryPool;
 use headwater_host::spawn::Task;
 use headwater_model::{BlockId, Epoch, limits};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Semaphore;
 
 use crate::block_id::BlockNaming;
 use crate::blocks::{Blocks, Fetched, ReadPattern, Reading};
@@ -55,6 +57,7 @@ use crate::objects::{Objects, StoreError};
 use crate::saved_listing::{Extent, SavedListing};
 use cache::BlockCache;
 pub use repair::RepairPlan;
+use spare::SparePacks;
 use state::State;
 pub use stats::PackStats;
 pub use verify::{PackVerdict, StoredBlocks};
@@ -66,7 +69,7 @@ pub struct PackSettings {
     pub cache_bytes: usize,
     /// A pack is closed at this many bytes.
     pub pack_bytes: usize,
-    /// How many packs may be written at once, at least 1; each is held in memory.
+    /// How many packs may be written at once, at least 1; each is held in memory. A bucket may borrow room for more.
     pub packs_in_flight: usize,
     /// How many packs that failed to be written may wait before `put` retries them itself and returns their error; each
     /// is held in memory.
@@ -97,6 +100,8 @@ struct Inner {
     fence: Option<Arc<Fence>>,
     state: Mutex<State>,
     cache: Mutex<BlockCache>,
+    /// One permit for each request that reads ahead.
+    reads_ahead: Semaphore,
 }
 
 impl Inner {
@@ -128,6 +133,7 @@ pub struct PackStore {
     /// Writes of closed packs. Locked while finished ones are collected or failed ones are retried, so that no pack is
     /// written twice at once.
     in_flight: tokio::sync::Mutex<FuturesUnordered<Task<()>>>,
+    spare: SparePacks,
     /// Locked while indexes are read, so that several requests do not read the same ones.
     loading: tokio::sync::Mutex<()>,
     /// Read-locked while [`PackStore::put_packed`] writes a pack. The state does not track the sequence number of such a pack, so
@@ -211,12 +217,14 @@ impl PackStore {
             fence,
             state: Mutex::new(State::without(condemned)),
             cache: Mutex::new(BlockCache::new(settings.cache_bytes)),
+            reads_ahead: Semaphore::new(limits::READ_AHEAD_REQUESTS_MAX),
         });
         Arc::new(PackStore {
             inner,
             host: host.clone(),
             settings,
             in_flight: tokio::sync::Mutex::default(),
+            spare: SparePacks::new(host),
             loading: tokio::sync::Mutex::default(),
             untracked_writes: tokio::sync::RwLock::default(),
         })
@@ -310,6 +318,7 @@ impl PackStore {
             fence: None,
             state: Mutex::default(),
             cache: Mutex::new(BlockCache::new(0)),
+            reads_ahead: Semaphore::new(0),
         });
         open::load(&fresh, Extent::Recent).await?;
 
@@ -406,7 +415,7 @@ impl PackStore {
             }
             state.closed_count()
         };
-        if waiting > self.settings.packs_in_flight + self.settings.packs_failed {
+        if waiting > self.packs_in_flight() + self.settings.packs_failed {
             self.flush_pending().await?;
         }
 
@@ -428,21 +437,33 @@ impl PackStore {
         }
     }
 
+    /// How many packs may be written at present.
+    fn packs_in_flight(&self) -> usize {
+        self.settings.packs_in_flight.max(1) + self.spare.borrowed()
+    }
+
     /// Begins to write a closed pack, and waits while too many are being written.
     async fn launch(&self, closed: u64) {
         let mut in_flight = self.in_flight.lock().await;
+        // The outcome of a write does not matter here: a pack that it did not store is still closed, and the next flush
+        // retries it. So this loop only discards the writes that have ended.
+        while let Some(Some(_)) = in_flight.next().now_or_never() {}
+
+        // More writes at once do not speed up a disk, but each connection to a bucket has its own bandwidth.
+        let would_wait = in_flight.len() + 1 >= self.packs_in_flight();
+        let needs_room = would_wait && self.inner.objects.bills_requests(&self.inner.directory);
+        let room = needs_room.then(|| self.spare.try_borrow()).flatten();
+
         let inner = self.inner.clone();
         let write = async move {
             if let Err(error) = write::write(&inner, closed).await {
                 tracing::warn!(%error, "a pack could not be written; it stays pending until the next flush");
             }
+            drop(room);
         };
         in_flight.push(self.host.spawn_watched(write));
 
-        // The outcome of a write does not matter here: a pack that it did not store is still closed, and the next flush
-        // retries it. So the first loop only discards the writes that have ended.
-        while let Some(Some(_)) = in_flight.next().now_or_never() {}
-        while in_flight.len() >= self.settings.packs_in_flight.max(1) {
+        while in_flight.len() >= self.packs_in_flight() {
             in_flight.next().await;
         }
     }
@@ -507,6 +528,9 @@ impl Blocks for PackStore {
     }
 
     fn fetch_ahead(&self, ids: Vec<BlockId>) -> Reading<Fetched> {
+        if ids.is_empty() {
+            return Box::pin(std::future::ready(Vec::new()));
+        }
         let fetch = read_ahead::fetch(self.inner.clone(), ids, ReadPattern::Bulk);
         Box::pin(self.host.spawn(fetch).map(Result::unwrap_or_default))
     }

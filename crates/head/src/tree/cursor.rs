@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headwater_block::node::{Entry, Interior, Leaf, Node, NodeError};
 use headwater_model::{BlockId, limits};
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, Fetched};
 
 use super::Root;
 use super::read_ahead::{Expected, ReadAhead};
@@ -35,12 +35,12 @@ pub struct Cursor {
     ahead: Option<Box<ReadAhead>>,
     /// Subtrees that count as empty.
     lost_subtrees: Option<Arc<BTreeSet<BlockId>>>,
-    /// The bytes of all leaves, if the cursor comes from [`Cursor::of_leaves`]; else empty.
-    preloaded_leaves: Vec<Bytes>,
+    /// All leaves, if the cursor comes from [`Cursor::of_leaves`]; else empty.
+    preloaded_leaves: Vec<Option<Fetched>>,
 }
 
-/// A leaf that was read, and is not decoded yet.
-pub type RawLeaf = (Entry, Bytes);
+/// A leaf that is not decoded yet, with its block if that was read ahead.
+pub type RawLeaf = (Entry, Option<Fetched>);
 
 /// The next item of a cursor.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ impl Cursor {
         }
     }
 
-    /// Like [`Cursor::new`] for consecutive leaves of a tree. It reads no block.
+    /// Like [`Cursor::new`] for consecutive leaves of a tree. It reads only those that come without a sound block.
     pub fn of_leaves(blocks: Arc<dyn Blocks>, leaves: Vec<RawLeaf>, from: Option<Bytes>) -> Self {
         let (children, preloaded_leaves) = leaves.into_iter().unzip();
         let node = Interior { level: 1, children };
@@ -118,6 +118,18 @@ impl Cursor {
     pub fn reading_ahead(self, expected: Expected, bytes: u64) -> Self {
         let ahead = Some(Box::new(ReadAhead::new(expected, bytes)));
         Cursor { ahead, ..self }
+    }
+
+    /// Changes how many bytes a cursor that opens all leaves reads ahead.
+    pub(crate) fn resize_read_ahead(&mut self, bytes: u64) {
+        if let Some(ahead) = &mut self.ahead {
+            ahead.resize(bytes);
+        }
+    }
+
+    /// How often the cursor has waited for leaves that it had requested ahead.
+    pub(crate) fn waits(&self) -> u64 {
+        self.ahead.as_ref().map_or(0, |ahead| ahead.waits)
     }
 
     /// Treats the subtrees with these blocks as empty, without reading them.
@@ -200,18 +212,18 @@ impl Cursor {
         self.pop_finished();
     }
 
+    /// Whether the subtree with this block counts as empty.
+    fn is_omitted(&self, id: BlockId) -> bool {
+        self.lost_subtrees.as_ref().is_some_and(|lost| lost.contains(&id))
+    }
+
     /// Reads the block of the next subtree, and stays before it. `None` if there is none, or if it is omitted and was skipped.
     async fn read(&mut self) -> Result<Option<(u8, BlockId, Bytes)>, HeadError> {
-        let Some(Open::Interior { node, at }) = self.path.last() else {
+        let Position::Subtree { level, entry } = self.position() else {
             return Ok(None);
         };
-        let level = node.level - 1;
-        let id = node.children[*at].id;
-        if self
-            .lost_subtrees
-            .as_ref()
-            .is_some_and(|lost_subtrees| lost_subtrees.contains(&id))
-        {
+        let id = entry.id;
+        if self.is_omitted(id) {
             self.skip();
             return Ok(None);
         }
@@ -222,33 +234,49 @@ impl Cursor {
             });
         }
 
-        // The later siblings of `node`, in which reading ahead continues. `None` if the block is the root.
-        let parents = match self.path.iter().nth_back(1) {
-            Some(Open::Interior { node, at }) => Some(&node.children[*at..]),
+        let read_ahead = match (&mut self.ahead, level) {
+            (_, 0) => self.fetch_leaf().await.and_then(|leaf| leaf.open()),
+            (Some(ahead), 1) => Some(ahead.read_parent(&*self.blocks, id).await?),
             _ => None,
         };
-        // A root goes through the cache, since nothing can be read along with it.
-        let raw = match (&mut self.ahead, parents, level) {
-            _ if let Some(raw) = self.preloaded_leaves.get(*at) => raw.clone(),
-            (Some(ahead), Some(parents), 0) => ahead.read_leaf(&*self.blocks, &node.children[*at..], parents).await?,
-            (Some(ahead), _, 1) => ahead.read_parent(&*self.blocks, id).await?,
-            _ => self.blocks.get(id).await?,
+        let raw = match read_ahead {
+            Some(raw) => raw,
+            None => self.blocks.get(id).await?,
         };
         Ok(Some((level, id, raw)))
+    }
+
+    /// The block of the next subtree, which must be a leaf, if it was read ahead.
+    async fn fetch_leaf(&mut self) -> Option<Fetched> {
+        match &self.path[..] {
+            // Reading ahead continues in the later siblings of `node`.
+            [
+                ..,
+                Open::Interior { node: parent, at: next },
+                Open::Interior { node, at },
+            ] => {
+                let leaves = &node.children[*at..];
+                let parents = &parent.children[*next..];
+                self.ahead.as_mut()?.fetch_leaf(&*self.blocks, leaves, parents).await
+            }
+            // Unless it is preloaded, this leaf is a root. That goes through the cache, since nothing can be read along with it.
+            [Open::Interior { at, .. }] => self.preloaded_leaves.get_mut(*at)?.take(),
+            _ => None,
+        }
     }
 
     /// Takes the next leaf; `None` at the end. The cursor must not have opened a leaf.
     pub async fn next_leaf(&mut self) -> Result<Option<RawLeaf>, HeadError> {
         while let Position::Subtree { level, entry } = self.position() {
-            if level > 0 {
+            if level > 0 || self.is_omitted(entry.id) {
                 self.open().await?;
                 continue;
             }
+
             let entry = entry.clone();
-            if let Some((.., raw)) = self.read().await? {
-                self.skip();
-                return Ok(Some((entry, raw)));
-            }
+            let block = self.fetch_leaf().await;
+            self.skip();
+            return Ok(Some((entry, block)));
         }
         Ok(None)
     }

@@ -10,8 +10,10 @@
 //! The *window* limits the requested bytes. When the queue runs out, the next parents are read to list their leaves.
 
 use std::collections::VecDeque;
+use std::task::Poll;
 
 use bytes::Bytes;
+use futures::poll;
 use headwater_model::{BlockId, limits};
 use headwater_store::blocks::{Blocks, Fetched, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
@@ -20,6 +22,8 @@ use super::{Entry, Node};
 
 /// Beyond [`limits::SCAN_BATCH_BYTES`], the window grows by one byte for every so many that the reader has consumed.
 const CONSUMED_PER_WINDOW: u64 = 3;
+/// A wider window has more batches instead of larger ones, since each connection to a bucket has its own bandwidth.
+const BATCH_MAX_BYTES: u64 = limits::READ_AHEAD_BYTES / limits::READ_AHEAD_BATCHES as u64;
 
 /// Leaves in the order of their keys, each with the bytes of its values.
 pub type Leaves = VecDeque<(BlockId, u64)>;
@@ -31,9 +35,9 @@ pub enum Expected {
     Some,
     /// All from its position on.
     All,
-    /// The same, in turns with many other cursors. Their leaves together exceed the processor's cache, so each leaf stays
-    /// compressed until it is opened.
-    Interleaved,
+    /// The same, but each leaf stays compressed until it is opened: by another thread, or among so many cursors that their leaves
+    /// together exceed the processor's cache.
+    AllCompressed,
     /// These, and few others before the last of them.
     Listed(Leaves),
 }
@@ -47,11 +51,15 @@ pub(super) struct ReadAhead {
     consumed: u64,
     /// Whether `known` is what is left of [`Expected::Listed`].
     is_listed: bool,
-    /// Whether the cursor has [`Expected::Interleaved`].
-    is_interleaved: bool,
+    /// Whether the cursor has [`Expected::AllCompressed`].
+    stays_compressed: bool,
     /// The next leaves. The first `requested` are those of `arrived`, then those of `batches`.
     known: Leaves,
     requested: usize,
+    /// The bytes of the requested leaves.
+    requested_bytes: u64,
+    /// How often a batch had not arrived when its first leaf was needed.
+    pub(super) waits: u64,
     /// What is left of the last batch that was awaited. `None` stands for a leaf that it could not read.
     arrived: VecDeque<Option<Fetched>>,
     /// The running reads, each with the number of its leaves.
@@ -68,10 +76,10 @@ fn window(consumed: u64, max_window: u64) -> u64 {
 
 /// How many leaves the next batch has, if the first `requested` are requested; `None` while the window has no room for one.
 /// It is 0 if there is room, but all known leaves are requested.
-fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
-    let size = (window / limits::READ_AHEAD_BATCHES as u64).max(limits::LEAF_MAX_BYTES as u64);
+fn next_batch(known: &Leaves, requested: usize, requested_bytes: u64, window: u64) -> Option<usize> {
+    let size = (window / limits::READ_AHEAD_BATCHES as u64).clamp(limits::LEAF_MAX_BYTES as u64, BATCH_MAX_BYTES);
     // The first leaf is about to be consumed, and does not count.
-    let ahead: u64 = known.range(..requested).skip(1).map(|(_, bytes)| bytes).sum();
+    let ahead = requested_bytes.saturating_sub(known.front().map_or(0, |(_, bytes)| *bytes));
     if ahead + size > window {
         return None;
     }
@@ -99,10 +107,10 @@ pub(crate) fn memory_of(leaf: &Entry) -> u64 {
 
 impl ReadAhead {
     pub(super) fn new(expected: Expected, max_window: u64) -> ReadAhead {
-        let is_interleaved = matches!(expected, Expected::Interleaved);
+        let stays_compressed = matches!(expected, Expected::AllCompressed);
         // A reader that is known to go on starts with the full window, as if it had consumed enough for that.
         let (consumed, known) = match expected {
-            Expected::All | Expected::Interleaved => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
+            Expected::All | Expected::AllCompressed => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
             Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * max_window, leaves),
             Expected::Some | Expected::Listed(_) => (0, Leaves::new()),
         };
@@ -110,30 +118,38 @@ impl ReadAhead {
             max_window,
             consumed,
             is_listed: !known.is_empty(),
-            is_interleaved,
+            stays_compressed,
             known,
             ..ReadAhead::default()
         }
     }
 
-    /// Reads the first of `leaves`, which are the remaining children of their parent. `parents` follow that one.
-    pub(super) async fn read_leaf(
+    /// Changes the window of a cursor that opens all leaves.
+    pub(super) fn resize(&mut self, window: u64) {
+        self.max_window = window;
+        self.consumed = CONSUMED_PER_WINDOW * window;
+    }
+
+    /// Takes the first of `leaves`, which are the remaining children of their parent. `parents` follow that one. After `None`, the
+    /// caller must read the leaf by itself.
+    pub(super) async fn fetch_leaf(
         &mut self,
         blocks: &dyn Blocks,
         leaves: &[Entry],
         parents: &[Entry],
-    ) -> Result<Bytes, StoreError> {
+    ) -> Option<Fetched> {
         let id = leaves[0].id;
         // The cursor may have skipped leaves. It is still on course if it wants a requested one, or the first after those.
         let mut near = self.known.iter().take(self.requested + 1);
         let skipped = match near.position(|(known, _)| *known == id) {
             Some(skipped) => skipped,
-            None if self.is_listed => return blocks.get(id).await,
+            None if self.is_listed => return None,
             None => {
                 // The cursor is not where it was expected, so reading ahead starts again from here.
                 *self = ReadAhead {
                     max_window: self.max_window,
-                    is_interleaved: self.is_interleaved,
+                    stays_compressed: self.stays_compressed,
+                    waits: self.waits,
                     consumed: if self.known.is_empty() { self.consumed } else { 0 },
                     known: ids_and_sizes(leaves).collect(),
                     ..ReadAhead::default()
@@ -147,10 +163,7 @@ impl ReadAhead {
 
         self.request(blocks, parents).await;
         self.consumed += leaves[0].bytes;
-        match self.take().await.and_then(Fetched::open) {
-            Some(raw) => Ok(raw),
-            None => blocks.get(id).await,
-        }
+        self.take().await
     }
 
     /// Reads a parent of leaves.
@@ -164,10 +177,14 @@ impl ReadAhead {
 
     /// Fills the window.
     async fn request(&mut self, blocks: &dyn Blocks, parents: &[Entry]) {
-        while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.max_window)) {
+        let window = window(self.consumed, self.max_window);
+        while let Some(count) = next_batch(&self.known, self.requested, self.requested_bytes, window) {
             if count > 0 {
-                let ids = self.known.range(self.requested..).take(count).map(|(id, _)| *id);
-                let reading = if self.is_interleaved {
+                let leaves = self.known.range(self.requested..).take(count);
+                self.requested_bytes += leaves.clone().map(|(_, bytes)| bytes).sum::<u64>();
+
+                let ids = leaves.map(|(id, _)| *id);
+                let reading = if self.stays_compressed {
                     blocks.fetch_ahead(ids.collect())
                 } else {
                     Fetched::from_reading(blocks.read_ahead(ids.collect(), ReadPattern::Bulk))
@@ -211,13 +228,23 @@ impl ReadAhead {
         if self.arrived.is_empty()
             && let Some((count, reading)) = self.batches.front_mut()
         {
-            self.arrived = reading.await.into();
+            self.arrived = match poll!(&mut *reading) {
+                Poll::Ready(arrived) => arrived.into(),
+                Poll::Pending => {
+                    self.waits += 1;
+                    reading.await.into()
+                }
+            };
             self.arrived.resize_with(*count, || None);
             self.batches.pop_front();
         }
 
-        self.known.pop_front();
-        self.requested = self.requested.saturating_sub(1);
+        if let Some((_, bytes)) = self.known.pop_front()
+            && self.requested > 0
+        {
+            self.requested -= 1;
+            self.requested_bytes -= bytes;
+        }
         if self.is_listed && self.known.is_empty() {
             self.is_listed = false;
             self.consumed = 0;
@@ -234,6 +261,19 @@ mod tests {
 
     fn leaves(count: usize, bytes: u64) -> Leaves {
         vec![(BlockId([0; 32]), bytes); count].into()
+    }
+
+    fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
+        let requested_bytes = known.range(..requested).map(|(_, bytes)| bytes).sum();
+        super::next_batch(known, requested, requested_bytes, window)
+    }
+
+    #[test]
+    fn a_wide_window_has_more_batches_and_not_larger_ones() {
+        let usual = leaves(4000, MIB / 16);
+        let batches = [(0, 24), (0, 192), (3000, 192), (3050, 192)];
+        let batches = batches.map(|(requested, window)| next_batch(&usual, requested, window * MIB));
+        assert_eq!(batches, [Some(48), Some(48), Some(48), None]);
     }
 
     #[test]

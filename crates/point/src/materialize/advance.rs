@@ -54,7 +54,7 @@ impl PointInTimeData {
             collections,
             source_version: self.source_version.clone(),
             undecided,
-            spawn: self.spawn.clone(),
+            host: self.host.clone(),
             stand_in: None,
             sorts_in_scratch: self.sorts_in_scratch,
         })

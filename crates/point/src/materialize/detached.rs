@@ -122,7 +122,7 @@ fn copy_with_blocks(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<P
         collections: data.collections.clone(),
         source_version: data.source_version.clone(),
         undecided: data.undecided,
-        spawn: None,
+        host: None,
         stand_in: None,
         sorts_in_scratch: false,
     })

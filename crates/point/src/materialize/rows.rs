@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_set};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::{BoxFuture, try_join_all};
-use headwater_head::{Head, HeadError, Ranges, Scan, Scanned};
-use headwater_host::spawn::{Spawn, spawn};
+use futures::future::try_join_all;
+use headwater_head::{Head, HeadError, Scan, Scanned};
+use headwater_host::Host;
 use headwater_model::{CollectionUuid, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_store::objects::StoreError;
 
+use super::parallel::ParallelRanges;
 use crate::source::{Row, Rows, SourceError};
 use crate::spool::{self, Spool};
 
@@ -34,47 +34,6 @@ async fn read_scan(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     batch.map_err(source_error)
 }
 
-/// A range of keys whose documents are being decoded.
-struct Decoding {
-    /// Its last key; `None` for the final range of the collection.
-    last: Option<DocumentKey>,
-    bytes: u64,
-    /// Gives `None` after an error.
-    documents: BoxFuture<'static, Option<Vec<Scanned>>>,
-}
-
-/// Decodes ranges in tasks, and returns them in their order.
-///
-/// Errors are reduced to `None`: the caller then reads on with [`Reader::Serial`], which can name a lost range.
-struct ParallelRanges<'a> {
-    spawn: &'a dyn Spawn,
-    ranges: Ranges,
-    decoding: VecDeque<Decoding>,
-}
-
-impl ParallelRanges<'_> {
-    /// The next range with its last key; `None` after an error.
-    async fn next(&mut self) -> Option<(Vec<Scanned>, Option<DocumentKey>)> {
-        while self.decoding.iter().map(|range| range.bytes).sum::<u64>() < limits::DECODED_AHEAD_BYTES
-            && let Some(range) = self.ranges.next().await.ok()?
-        {
-            let last = range.last.clone();
-            let bytes = range.bytes;
-            let documents = range.decode().map(Result::ok);
-            // Most collections have one range, which is not worth a task.
-            let documents = if last.is_none() {
-                documents.boxed()
-            } else {
-                spawn(self.spawn, documents).map(|joined| joined.ok().flatten()).boxed()
-            };
-            self.decoding.push_back(Decoding { last, bytes, documents });
-        }
-
-        let Decoding { last, documents, .. } = self.decoding.pop_front()?;
-        Some((documents.await?, last))
-    }
-}
-
 enum Reader<'a> {
     Parallel(ParallelRanges<'a>),
     /// Also replaces the parallel reader after an error, since only a scan names a lost range and continues after it.
@@ -92,20 +51,19 @@ pub(super) struct KeyedRows<'a> {
 }
 
 impl<'a> KeyedRows<'a> {
-    /// The documents after a key, or all. With `spawn`, they are decoded on all cores.
+    /// The documents after a key, or all. With a host, they are decoded on all cores.
     pub fn new(
         head: &'a Head,
         uuid: CollectionUuid,
         after: Option<Bytes>,
-        spawn: Option<&'a dyn Spawn>,
+        host: Option<&'a Host>,
     ) -> Result<Self, HeadError> {
         let from = after.map(|after| DocumentKey(after).successor());
-        let reader = match spawn {
-            Some(spawn) => Reader::Parallel(ParallelRanges {
-                spawn,
-                ranges: head.ranges(uuid, from.clone(), limits::SCAN_BATCH_BYTES as u64)?,
-                decoding: VecDeque::new(),
-            }),
+        let reader = match host {
+            Some(host) => {
+                let ranges = head.ranges(uuid, from.clone(), limits::SCAN_BATCH_BYTES as u64)?;
+                Reader::Parallel(ParallelRanges::new(host, ranges))
+            }
             None => Reader::Serial(head.scan_to_end(uuid, from.clone())?),
         };
         Ok(KeyedRows {

@@ -312,7 +312,7 @@ async fn parallel_ranges_give_the_documents_and_the_losses_of_one_scan() {
         let serial = read_despite_losses(&data).await;
         assert_eq!(serial.iter().any(|one| one.contains("LostRange")), lost.is_some());
         assert!(serial.len() > 1400);
-        assert_eq!(read_despite_losses(&data.decoding_in(host.spawn.clone())).await, serial);
+        assert_eq!(read_despite_losses(&data.decoding_in(host.clone())).await, serial);
     }
 }
 

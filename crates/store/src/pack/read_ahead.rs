@@ -129,7 +129,7 @@ fn plan(extents: Vec<Extent>, pattern: ReadPattern, is_bucket: bool) -> (Vec<Ext
 pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>, pattern: ReadPattern) -> Vec<Option<Bytes>> {
     let fetched = fetch(inner, ids, pattern).await;
     let open_all = move || fetched.into_iter().map(|block| block?.open()).collect();
-    host.blocking(open_all).await
+    host.compute(open_all).await
 }
 
 /// See [`crate::blocks::Blocks::fetch_ahead`].
@@ -139,9 +139,12 @@ pub async fn fetch(inner: Arc<Inner>, ids: Vec<BlockId>, pattern: ReadPattern) -
         extents(ids.iter().map(|id| state.find(id)))
     };
     let objects = &inner.objects;
+    let turns = &inner.reads_ahead;
     let (requests, at_once) = plan(extents, pattern, objects.bills_requests(&inner.directory));
 
     let reads = stream::iter(requests).map(|extent: Extent| async move {
+        // The semaphore is never closed.
+        let _turn = turns.acquire().await;
         let answer = objects.get_range(&extent.key, extent.range.clone()).await;
         extent.cut(&answer.unwrap_or_default())
     });
