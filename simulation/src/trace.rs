@@ -165,6 +165,7 @@ pub const MARKS: &[&str] = &[
     "store: outage",
     "store: refused, full",
     "store: took effect late",
+    "sync: a slice waited for its predecessor",
     "sync: its end arrived again",
     "sync: its stored end was not recorded",
     "sync: only its oplog was begun",

@@ -2,7 +2,10 @@
 
 mod scans;
 
+use std::sync::atomic::AtomicUsize;
+
 use headwater_host::stall::excused;
+use headwater_model::Parallelism;
 use headwater_model::limits::memory::{BYTES_PER_COMPARISON, BYTES_PER_SCAN, BYTES_PER_WIDE_TAIL};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -16,13 +19,19 @@ use crate::throttle::SharedRate;
 pub struct Budget {
     pub(crate) rate: SharedRate,
     pub(crate) scans: ScanSlots,
+    /// The slices that scans upload besides one each.
+    pub(crate) spare_uploads: Slots,
+    /// How many uploads at once the last one has found right for its scan. A new scan begins with that, since it has the same line.
+    pub(crate) upload_width: AtomicUsize,
+    /// The steps by which scans have widened their sorting windows.
+    pub(crate) spare_windows: Slots,
     pub(crate) comparisons: Slots,
     pub(crate) wide_tails: Slots,
 }
 
 impl Budget {
     /// Divides what the settings allow.
-    pub fn new(settings: &AgentSettings) -> Budget {
+    pub fn new(settings: &AgentSettings, parallelism: Parallelism) -> Budget {
         let slots_for = |bytes_per_slot: usize| (settings.memory_bytes.unwrap_or(usize::MAX) / bytes_per_slot).max(1);
         let mut scans = slots_for(BYTES_PER_SCAN);
         if settings.scans_at_once > SCANS_AT_ONCE {
@@ -33,6 +42,9 @@ impl Budget {
         Budget {
             rate: SharedRate::new(settings.read_rate),
             scans: ScanSlots::new(scans),
+            spare_uploads: Slots::new(parallelism.spare_uploads()),
+            upload_width: AtomicUsize::new(2),
+            spare_windows: Slots::new(parallelism.spare_windows(settings.window_bytes())),
             comparisons: Slots::new(slots_for(BYTES_PER_COMPARISON)),
             wide_tails: Slots::new(slots_for(BYTES_PER_WIDE_TAIL)),
         }
@@ -84,7 +96,7 @@ mod tests {
             let mut settings = AgentSettings::new(Vec::new(), "key", "agent");
             settings.memory_bytes = Some(mebibytes * MIB);
             settings.scans_at_once = asked;
-            Budget::new(&settings).scans.all.count
+            Budget::new(&settings, Parallelism::default()).scans.all.count
         };
         assert_eq!([100, 1024, 4096].map(|memory| scans(memory, SCANS_AT_ONCE)), [1, 3, 12]);
         assert_eq!(scans(1024, 8), 8);

@@ -50,6 +50,8 @@ pub struct StreamContext {
     pub sends_leaves: bool,
     /// Whether large collections are read in natural order. Agents before feature level 3 cannot continue such a scan.
     pub sends_stretches: bool,
+    /// Whether a slice may be sent before its predecessor is acknowledged. Older daemons would not check that both are of one attempt.
+    pub overlaps_uploads: bool,
     /// Whether no-ops may wait for later ones. A sharded cluster is restorable only as far as its idlest member, and daemons
     /// before feature level 3 do not tell the agent when a user waits.
     pub may_hold_noops: bool,

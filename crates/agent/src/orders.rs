@@ -369,7 +369,7 @@ async fn follow_orders(
         service: service.clone(),
         connect: source.clone(),
         reports: reports.clone(),
-        budget: Arc::new(Budget::new(settings)),
+        budget: Arc::new(Budget::new(settings, host.parallelism())),
     };
     let start = |order, end| host.spawn_watched(repeats::share(stream::run(shared.clone(), order, end)));
 

@@ -161,7 +161,7 @@ fn pause_factor(streams: usize) -> f64 {
 /// How long to wait for an answer: 3 s, plus 1 s per MiB of the body. A stopped node accepts connections but never
 /// answers. Repeating a call is harmless. The limit doubles with each failure, up to 60 s, so that a slow node can
 /// finish.
-fn answer_timeout(body_bytes: usize, failures: u32) -> Duration {
+pub(crate) fn answer_timeout(body_bytes: usize, failures: u32) -> Duration {
     let first = Duration::from_secs(3) + Duration::from_secs(1) * (body_bytes >> 20) as u32;
     (first * (1 << failures.min(5))).min(Duration::from_secs(60))
 }
@@ -268,6 +268,19 @@ impl Service {
     pub async fn sync_slice(&self, set: &ReplicaSetId, slice: Body) -> Result<Accepted, RequestError> {
         self.call(Queue::Documents, &path(set, "sync/slice"), FRAME, slice)
             .await
+    }
+
+    /// Makes a single attempt at [`Service::sync_slice`], and returns whether the slice was accepted.
+    pub async fn offer_sync_slice(&self, set: &ReplicaSetId, slice: Body) -> bool {
+        let _permit = self.permits[Queue::Documents as usize].acquire().await;
+        let url = &self.urls[self.url_index.load(Ordering::Relaxed) % self.urls.len()];
+        let answer_timeout = answer_timeout(slice.size(), 0);
+        let call = self.call_to(url, &path(set, "sync/slice"), FRAME, slice);
+
+        match tokio::time::timeout(answer_timeout, self.transport.post(call)).await {
+            Ok(Ok((status, body))) => matches!(outcome(status, &body), Ok(Ok(Accepted {}))),
+            Ok(Err(_)) | Err(_) => false,
+        }
     }
 
     /// `POST …/sync/end`.

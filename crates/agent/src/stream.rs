@@ -229,6 +229,7 @@ impl Stream {
             source_id: request.source_id,
             sends_leaves: level.has(Feature::LeafSlices),
             sends_stretches: level.has(Feature::ScanStretches),
+            overlaps_uploads: level.has(Feature::OverlappingUploads),
             may_hold_noops: level.has(Feature::HeldNoops) && self.order.member.is_none(),
             sends_search_catalog: level.has(Feature::SearchIndexes),
             status: Status::opened(

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::boundary;
 use crate::compressor::LeafCompressor;
+use crate::cut::Cut;
 use crate::node::{NodeBuffer, record_len};
 use crate::sort::Sorted;
 
@@ -58,8 +59,8 @@ pub struct LeafWriter {
     first_key_len: usize,
     /// The length of its last key.
     last_key_len: usize,
-    /// The finished leaves, one in each item. The caller may take them from time to time.
-    pub finished: Vec<Finished>,
+    /// The finished leaves, one in each item.
+    finished: Vec<Finished>,
 }
 
 impl Default for LeafWriter {
@@ -80,6 +81,7 @@ impl Default for LeafWriter {
 impl LeafWriter {
     /// Adds documents.
     pub fn add(&mut self, sorted: &Sorted) {
+        sorted.prefetch();
         if sorted
             .iter()
             .next()
@@ -111,9 +113,11 @@ impl LeafWriter {
         }
     }
 
-    /// The bytes of the documents that are in no finished leaf yet.
-    pub fn open_bytes(&self) -> usize {
-        self.bytes
+    /// Compresses the leaves of a cut, and returns one in each item.
+    pub fn write(&mut self, cut: &Cut) -> Vec<Finished> {
+        cut.documents.iter().for_each(|sorted| self.add(sorted));
+        self.end_leaf();
+        std::mem::take(&mut self.finished)
     }
 
     /// All leaves that were not taken, the open one included.

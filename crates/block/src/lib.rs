@@ -3,7 +3,7 @@
 //!
 //! - [`node`]: the bytes of a tree node. [`boundary`]: where a node ends.
 //! - [`stored`]: a block as it lies in a pack, compressed as a whole or by columns.
-//! - [`sort`], [`leaves`]: scanned documents become sorted leaves.
+//! - [`sort`], [`cut`], [`leaves`]: scanned documents become sorted leaves.
 //! - [`slice`](mod@slice): leaves on their way to a daemon, which verifies them. [`list`]: what the daemon records of them.
 //!
 //! Begin with [`node`]:
@@ -22,6 +22,7 @@
 pub mod boundary;
 mod columns;
 pub mod compressor;
+pub mod cut;
 pub mod leaves;
 pub mod list;
 pub mod node;

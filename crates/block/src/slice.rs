@@ -17,6 +17,9 @@ use crate::list::{self, ByCollection, ListedLeaf};
 use crate::node::{Entry, Leaf, Node, record_len};
 use crate::{boundary, section, stored};
 
+/// A [`Portion`] ends at this size after decompression, which takes a core some milliseconds.
+const PORTION_BYTES: usize = 2 * limits::MIB;
+
 /// Why a slice is rejected. Sending it again never helps.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeafSliceError {
@@ -95,40 +98,76 @@ impl LeafSlice {
 
     /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `id_of` gives a block its id.
     pub fn verify(&self, id_of: impl Fn(&[u8]) -> BlockId) -> Result<Verified, LeafSliceError> {
-        let raw_lengths = self
-            .all_leaves()
-            .filter_map(|leaf| Some(section::split(&leaf.stored)?.0));
-        if raw_lengths.sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
+        let portions = self.portions()?.into_iter().map(|portion| portion.verify(&id_of));
+        self.conclude(portions.collect::<Result<_, _>>()?)
+    }
+
+    /// The first step of [`LeafSlice::verify`], for a caller with several threads: divides the leaves.
+    pub fn portions(&self) -> Result<Vec<Portion>, LeafSliceError> {
+        let is_foreign = |collection| ![SMALL_COLLECTIONS, collection].contains(&self.header.collection);
+        if self.leaves.iter().any(|(collection, _)| is_foreign(*collection)) {
+            return Err(LeafSliceError::Leaves("they belong to another collection"));
+        }
+
+        let mut portions = Vec::<Portion>::new();
+        for leaf in self.all_leaves() {
+            let raw_bytes = section::split(&leaf.stored).map_or(0, |(len, _)| len);
+            match portions.last_mut() {
+                Some(last) if last.raw_bytes < PORTION_BYTES => {
+                    last.leaves.push(leaf.clone());
+                    last.raw_bytes += raw_bytes;
+                }
+                _ => portions.push(Portion {
+                    leaves: vec![leaf.clone()],
+                    raw_bytes,
+                }),
+            }
+        }
+
+        if portions.iter().map(|portion| portion.raw_bytes).sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
             return Err(LeafSliceError::Leaves("they are too large"));
         }
+        Ok(portions)
+    }
 
-        let mut blocks = Vec::new();
-        let mut list = Vec::new();
-        let mut documents = 0;
-        for (collection, leaves) in &self.leaves {
-            if ![SMALL_COLLECTIONS, *collection].contains(&self.header.collection) {
-                return Err(LeafSliceError::Leaves("they belong to another collection"));
-            }
-
-            let mut listed = Vec::new();
-            for packed in leaves {
-                let (raw, leaf) = decode_and_validate(packed)?;
-                let id = id_of(&raw);
-                listed.push(describe_leaf(id, &leaf)?);
-                blocks.push((id, packed.stored.clone()));
-                documents += leaf.len();
-            }
-            list.push((*collection, listed));
-        }
-        if documents != self.header.count as usize {
+    /// The last step of [`LeafSlice::verify`]. It takes the results of all portions, in their order.
+    pub fn conclude(&self, portions: Vec<Vec<ListedLeaf>>) -> Result<Verified, LeafSliceError> {
+        let listed = Vec::from_iter(portions.into_iter().flatten());
+        if listed.iter().map(|leaf| leaf.entry.records).sum::<u64>() != u64::from(self.header.count) {
             return Err(LeafSliceError::Leaves(
                 "they have another number of documents than the header says",
             ));
         }
 
+        let blocks = listed.iter().zip(self.all_leaves());
+        let blocks = Vec::from_iter(blocks.map(|(leaf, packed)| (leaf.entry.id, packed.stored.clone())));
+
+        let mut listed = listed.into_iter();
+        let mut list = Vec::new();
+        for (collection, leaves) in &self.leaves {
+            list.push((*collection, listed.by_ref().take(leaves.len()).collect()));
+        }
+
         let list = frame::seal(FrameKind::SyncLeafList, &self.header, &list::encode(&list))?;
         let list = Frame::open(FrameKind::SyncLeafList, list)?;
         Ok(Verified { blocks, list })
+    }
+}
+
+/// Consecutive leaves of a slice, which any thread can verify.
+pub struct Portion {
+    leaves: Vec<PackedLeaf>,
+    raw_bytes: usize,
+}
+
+impl Portion {
+    /// Decodes and describes each leaf. `id_of` gives a block its id.
+    pub fn verify(self, id_of: impl Fn(&[u8]) -> BlockId) -> Result<Vec<ListedLeaf>, LeafSliceError> {
+        let verify = |packed: &PackedLeaf| {
+            let (raw, leaf) = decode_and_validate(packed)?;
+            describe_leaf(id_of(&raw), &leaf)
+        };
+        self.leaves.iter().map(verify).collect()
     }
 }
 

@@ -139,6 +139,8 @@ pub struct Window {
     last_taken: Vec<u8>,
     /// How many of the pieces were here already at the last restart.
     held_since_restart: usize,
+    /// How often the disorder has exceeded the window, although the keys were not random.
+    overflows: u64,
 }
 
 /// Documents in the order of their keys. Of several with one key, only the last of the scan is there.
@@ -147,6 +149,8 @@ pub struct Sorted {
     pieces: Vec<(usize, PieceRange)>,
     /// The order of the documents: each run is a position in `pieces`, and a range of that piece's index.
     runs: Vec<(usize, Range<usize>)>,
+    /// The piece that has most of them, if it has waited long.
+    cold: Option<Arc<IndexedPiece>>,
 }
 
 /// One of the [`Sorted`] documents.
@@ -214,13 +218,15 @@ impl Window {
         self.bytes
     }
 
+    /// How often a larger window might have avoided a restart.
+    pub fn overflows(&self) -> u64 {
+        self.overflows
+    }
+
     /// Removes the oldest piece: takes its documents, and those of other pieces that belong before or between them. If the
     /// disorder exceeds the window, it takes all documents, since otherwise nearly every call would be a restart.
     pub fn take_oldest(&mut self) -> Sorted {
         let oldest = self.held.front().cloned();
-        if let Some(held) = &oldest {
-            held.piece.prefetch();
-        }
         let greatest = oldest.as_ref().and_then(PieceRange::greatest_key);
 
         // One restart proves nothing: a single stray document causes one, and so does taking all documents. A second one before
@@ -231,8 +237,14 @@ impl Window {
             self.held_since_restart = self.held.len();
         }
 
-        let takes_all = restarts_often || self.has_random_keys();
-        let sorted = self.take(|key| takes_all || Some(key) <= greatest);
+        let has_random_keys = self.has_random_keys();
+        if restarts_often && !has_random_keys {
+            self.overflows += 1;
+        }
+
+        let takes_all = restarts_often || has_random_keys;
+        let mut sorted = self.take(|key| takes_all || Some(key) <= greatest);
+        sorted.cold = oldest.as_ref().map(|held| held.piece.clone());
         if let Some(key) = sorted.last_key() {
             key.clone_into(&mut self.last_taken);
         }
@@ -276,7 +288,11 @@ impl Window {
             }
         }
         let runs = merge_pieces(&pieces);
-        Sorted { pieces, runs }
+        Sorted {
+            pieces,
+            runs,
+            cold: None,
+        }
     }
 }
 
@@ -366,6 +382,41 @@ fn merge_pieces(pieces: &[(usize, PieceRange)]) -> Vec<(usize, Range<usize>)> {
 }
 
 impl Sorted {
+    /// Prepares the processor of this thread for reading the documents.
+    pub(crate) fn prefetch(&self) {
+        if let Some(piece) = &self.cold {
+            piece.prefetch();
+        }
+    }
+
+    /// Divides the documents into parts of these lengths, and the rest.
+    pub(crate) fn split(mut self, lengths: &[usize]) -> (Vec<Sorted>, Sorted) {
+        let mut runs = VecDeque::from(std::mem::take(&mut self.runs));
+        let mut parts = Vec::new();
+        for mut missing in lengths.iter().copied() {
+            let mut taken = Vec::new();
+            while missing > 0
+                && let Some((piece_index, range)) = runs.pop_front()
+            {
+                let end = range.end.min(range.start + missing);
+                if end < range.end {
+                    runs.push_front((piece_index, end..range.end));
+                }
+                missing -= end - range.start;
+                taken.push((piece_index, range.start..end));
+            }
+            parts.push(Sorted {
+                pieces: self.pieces.clone(),
+                runs: taken,
+                cold: self.cold.take(),
+            });
+        }
+
+        self.runs = runs.into();
+        self.cold = None;
+        (parts, self)
+    }
+
     /// The greatest key.
     pub(crate) fn last_key(&self) -> Option<&[u8]> {
         // A run is empty if its only document was an older copy. It has the same key as the end of the run before it.

@@ -21,6 +21,8 @@ pub struct Sample {
     pub one_in: u64,
     /// The number of the first leaf. If all collections began at 0, every small one would be read whole.
     pub offset: u64,
+    /// The batches of leaves that are begun besides the one that the audit waits for.
+    pub batches_ahead: usize,
 }
 
 /// The result of an audit.
@@ -70,7 +72,7 @@ pub(crate) async fn audit_layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample:
 
         if (sample.offset + audited.leaves).is_multiple_of(sample.one_in.max(1)) {
             audited.leaves_read += 1;
-            verifier.add(blocks, entry).await?;
+            verifier.add(blocks, entry, sample).await?;
         }
         audited.leaves += 1;
     }
@@ -133,7 +135,7 @@ struct LeafVerifier {
 }
 
 impl LeafVerifier {
-    async fn add(&mut self, blocks: &Arc<dyn Blocks>, leaf: Entry) -> Result<(), HeadError> {
+    async fn add(&mut self, blocks: &Arc<dyn Blocks>, leaf: Entry, sample: Sample) -> Result<(), HeadError> {
         let is_large = leaf.bytes > limits::LEAF_MAX_BYTES as u64;
         self.batch.push(leaf);
         if !is_large && self.batch.len() < limits::VALIDATE_LEAVES_AT_ONCE {
@@ -146,7 +148,7 @@ impl LeafVerifier {
         let batches_ahead = if is_large {
             limits::VALIDATE_LARGE_LEAVES_AHEAD
         } else {
-            limits::VALIDATE_BATCHES_AHEAD
+            sample.batches_ahead
         };
         while self.requested.len() > batches_ahead
             && let Some((leaves, reading)) = self.requested.pop_front()
@@ -214,8 +216,14 @@ mod tests {
     use crate::test_support::block_on;
     use crate::tree::TreeWriter;
 
+    const BATCHES_AHEAD: usize = 4;
+
     fn one_in(one_in: u64, offset: u64) -> Sample {
-        Sample { one_in, offset }
+        Sample {
+            one_in,
+            offset,
+            batches_ahead: BATCHES_AHEAD,
+        }
     }
 
     async fn tree(blocks: &Arc<MemoryBlocks>, records: u32) -> Layer {
@@ -274,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_leaf_that_counts_otherwise_is_found_in_whichever_batch_it_is() {
-        let leaves = ((limits::VALIDATE_BATCHES_AHEAD + 2) * limits::VALIDATE_LEAVES_AT_ONCE) as u32 + 1;
+        let leaves = ((BATCHES_AHEAD + 2) * limits::VALIDATE_LEAVES_AT_ONCE) as u32 + 1;
         for wrong in 0..leaves {
             block_on(async {
                 let memory = Arc::new(MemoryBlocks::new());

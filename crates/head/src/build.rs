@@ -27,7 +27,7 @@ use headwater_block::boundary;
 use headwater_block::list::ListedLeaf;
 use headwater_block::node::record_len;
 use headwater_block::sort::Window;
-use headwater_model::limits;
+use headwater_model::{Parallelism, limits};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_store::blocks::Blocks;
 
@@ -37,6 +37,9 @@ use crate::merge::{Merge, Run, Step, Value};
 use crate::stack;
 use crate::tree::{self, Cursor, Expected, Position, Root, TreeWriter};
 use crate::yield_budget::YieldBudget;
+
+/// So many runs may overlap only at their ends, where parts meet or a scan was interrupted. Their merge rewrites little.
+const TOUCHING_RUNS_MAX: usize = 3;
 
 /// A range of keys. The default has all keys.
 #[derive(Clone, Debug, Default)]
@@ -175,10 +178,12 @@ impl Builder {
     }
 
     /// Divides the keys of these runs into ranges that take about equally long to merge: a single one, unless runs interleave.
-    pub async fn ranges(&self, runs: &[SortedRun]) -> Result<Vec<KeyRange>, HeadError> {
-        let interleaved = group_overlapping(runs.to_vec())
-            .into_iter()
-            .filter(|group| group.len() > limits::OVERLAPPING_RUNS_MAX.get());
+    pub async fn ranges(&self, runs: &[SortedRun], parallelism: Parallelism) -> Result<Vec<KeyRange>, HeadError> {
+        let is_worth_dividing = |group: &Vec<Root>| {
+            let is_large = group.iter().map(|root| root.bytes).sum::<u64>() > limits::MERGED_RANGE_MIN_BYTES;
+            group.len() > limits::OVERLAPPING_RUNS_MAX.get() || (is_large && group.len() > TOUCHING_RUNS_MAX)
+        };
+        let interleaved = group_overlapping(runs.to_vec()).into_iter().filter(is_worth_dividing);
 
         // Runs of random ids each span all keys, but those of a writer that lags overlap only their neighbours. So the
         // distribution of the keys is sampled from many runs.
@@ -191,8 +196,9 @@ impl Builder {
         subtrees.sort();
 
         let bytes: u64 = roots.iter().map(|root| root.bytes).sum();
-        let count =
-            (bytes / limits::MERGED_RANGE_MIN_BYTES).clamp(limits::MERGED_RANGES as u64, limits::MERGED_RANGES_MAX);
+        let at_once = parallelism.ranges_merged() as u64;
+        let rounds = bytes / limits::MERGED_RANGE_MIN_BYTES / at_once;
+        let count = at_once * rounds.clamp(1, limits::MERGED_RANGES_ROUNDS);
 
         // A range ends with the subtree at which the running sum of bytes passes the next equal share of the total.
         let total = subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>();

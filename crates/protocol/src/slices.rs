@@ -55,6 +55,21 @@ pub struct SyncSliceHeader {
     pub resume: bson::Document,
     /// Whether the part ends with this slice.
     pub last: bool,
+    /// Set if the slice may be sent before its predecessor is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<ScanAttempt>,
+}
+
+/// One uninterrupted scan of a part.
+///
+/// Two attempts divide the documents into slices differently. So a slice that followed the slice of another attempt could claim a
+/// position although documents before it are in neither.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanAttempt {
+    /// A random number.
+    pub id: i64,
+    /// The number of its first slice, which continues at the stored position.
+    pub first: u32,
 }
 
 /// Header of a frame of kind `Documents`: the answer to one [`crate::agent::FetchRequest`], or a piece of it.

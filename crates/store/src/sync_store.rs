@@ -8,7 +8,8 @@
 //! | `removed` | record: the slices are no longer needed, and those that are left may be removed |
 //!
 //! Write order: slice durable → progress → acknowledged. Within a part a slice is accepted only if all before it are
-//! durable, so the names alone show the progress.
+//! durable, so the names alone show the progress. A slice that was sent before the acknowledgement of its predecessor
+//! waits for that one, and is accepted only if both are of one [attempt](ScanAttempt).
 //!
 //! The first slice of part 0 of a collection settles the plan of its parts. A slice of another part is accepted only
 //! once that one is durable, and rejected if it was made under another plan. So all parts of a collection fit each
@@ -28,8 +29,9 @@ use headwater_block::list::{self, ByCollection, ListedLeaf};
 use headwater_model::{CollectionUuid, Incarnation, ReplicaSetId};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader, SyncEnd};
 use headwater_protocol::frame::{Frame, FrameKind};
-use headwater_protocol::slices::{PartProgress, SMALL_COLLECTIONS};
+use headwater_protocol::slices::{PartProgress, SMALL_COLLECTIONS, ScanAttempt};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use crate::fence::Fence;
 use crate::json_record;
@@ -91,6 +93,8 @@ struct Part {
     sizes: Vec<u64>,
     /// Where the scan continues after the last slice.
     resume: bson::Document,
+    /// The attempt that has sent the last slice.
+    attempt: Option<ScanAttempt>,
     done: bool,
 }
 
@@ -156,6 +160,8 @@ pub struct SyncStore {
     incarnation: Incarnation,
     directory: String,
     state: Mutex<State>,
+    /// Notified whenever a slice has become durable.
+    advanced: Notify,
     fence: Option<Arc<Fence>>,
 }
 
@@ -186,6 +192,7 @@ impl SyncStore {
             incarnation,
             directory: keys::directory(prefix, incarnation),
             state: Mutex::default(),
+            advanced: Notify::new(),
             fence: None,
         }
     }

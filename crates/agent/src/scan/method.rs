@@ -1,8 +1,7 @@
 //! Chooses how a collection is read.
 //!
-//! Natural order costs the server least. But the daemon must compress documents a second time if they are further from the order
-//! of `_id` than the agent's window can sort, as with UUIDs. Such a collection is read through the index of `_id` if it is
-//! small enough for the server's cache. A large one is not, since each of its documents would cost the server a read from disk.
+//! Natural order costs the server least, so small documents are read in it even if their ids are random. The daemon then has to
+//! merge and compress them a second time, but the index of `_id` would cost the source up to ten times as much.
 
 use bson::{Bson, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
@@ -13,14 +12,6 @@ use crate::source::{Member, SourceError, uuid};
 
 /// Documents to sample for each part, to find its boundaries.
 const SAMPLE_PER_PART: u32 = 24;
-/// Documents to read at each end of a collection and of its index, to judge the order. The two ends of the index together have
-/// about as many as a leaf, so they show stray documents that are frequent enough to lie in most leaves.
-///
-/// `$sample` is too expensive for this: MongoDB 6.0 reads 4 MiB of random documents for it however few are requested, which took
-/// 1.4 GB of pages for a source of 3.2 GB.
-const AT_EACH_END: i32 = 128;
-/// The outermost documents are left out, since single ones with unusual ids gather there.
-const OUTERMOST: i32 = 8;
 /// From this size on, finding a document in the index costs little beside sending it.
 const LARGE_DOCUMENT_BYTES: u64 = 4 << 10;
 
@@ -69,24 +60,12 @@ pub async fn choose(
         return Ok(planned.map_or(Method::Ranges(bounds), Method::Stretches));
     }
 
-    // Any other is read in natural order if the sorting window can make up for its disorder.
-    let window_bytes = settings.window_bytes() as u64;
-    let document_bytes = size.average_bytes();
-    if !ctx.sends_leaves || size.bytes <= window_bytes / 2 {
-        return Ok(Method::Natural);
-    }
-    if document_bytes >= LARGE_DOCUMENT_BYTES {
+    // Large documents come sorted at no cost, unless the sorting window holds all of them anyway.
+    let exceeds_window = size.bytes > settings.window_bytes() as u64 / 2;
+    if ctx.sends_leaves && exceeds_window && size.average_bytes() >= LARGE_DOCUMENT_BYTES {
         return Ok(Method::Ranges(Vec::new()));
     }
-
-    // Only speed depends on the answers, so a server may reject them.
-    let records = record_ids_of_ends(node, found).await.unwrap_or_default();
-    if disorder(&records).saturating_mul(document_bytes) <= window_bytes / 2 {
-        return Ok(Method::Natural);
-    }
-
-    let parts = settings.split_max_parts.min(settings.scans_at_once as u32);
-    Ok(Method::Ranges(boundaries(node, found, parts).await.unwrap_or_default()))
+    Ok(Method::Natural)
 }
 
 /// Plans `bounds.len() + 1` stretches of similar size from a sample of ids. `None` if the server does not tell its record ids.
@@ -109,38 +88,6 @@ async fn stretches(
         ends,
         bounds: bounds.to_vec(),
     })
-}
-
-/// The boundaries of so many parts of about equal size.
-async fn boundaries(node: &Member, found: &FoundCollection, parts: u32) -> Result<Vec<RawDocumentBuf>, SourceError> {
-    let ids = sample(node, found, parts * SAMPLE_PER_PART).await?;
-    Ok(plan::boundaries(&ids, parts))
-}
-
-/// The [`record_ids`] of the first and the last documents, in natural order and in that of `_id`.
-async fn record_ids_of_ends(node: &Member, found: &FoundCollection) -> Result<Vec<u64>, SourceError> {
-    let mut ids = Vec::new();
-    for sort in [1, -1]
-        .into_iter()
-        .flat_map(|direction| [rawdoc! { "$natural": direction }, rawdoc! { "_id": direction }])
-    {
-        let command = rawdoc! {
-            "find": uuid(found.uuid), "filter": {}, "sort": sort, "skip": OUTERMOST, "limit": AT_EACH_END,
-            "projection": { "_id": 1 }, "readConcern": { "level": "majority" },
-        };
-        ids.extend(read_all(node, found, command).await?);
-    }
-    record_ids(node, found, &ids).await
-}
-
-/// How far the natural order is from that of `_id`, in documents. `records` are record ids in the order of `_id`, and the result
-/// is the greatest step back from an earlier one: 0 for `[1, 2, 9]`, and 7 for `[1, 9, 2]`.
-fn disorder(records: &[u64]) -> u64 {
-    let behind = |greatest: &mut u64, record_id: &u64| {
-        *greatest = (*greatest).max(*record_id);
-        Some(*greatest - record_id)
-    };
-    records.iter().scan(0, behind).max().unwrap_or(0)
 }
 
 /// Random `{_id: …}` documents in index order; none if the collection was renamed or dropped in the meantime.
@@ -182,17 +129,4 @@ async fn read_all(
         }
     }
     Ok(documents)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disorder_is_the_longest_step_back() {
-        assert_eq!(
-            [&[][..], &[1, 5, 900], &[1, 50, 40, 20, 60], &[900, 5, 1]].map(disorder),
-            [0, 0, 30, 899]
-        );
-    }
 }

@@ -1,7 +1,7 @@
 //! Turns the pieces that a scan reads into slices of sorted leaves. Pure.
 //!
-//! A *leaf* is a compressed block of documents in the order of `_id`. Documents pass from the sorting *window* to the open leaf,
-//! and finished leaves gather in the next slice.
+//! A *leaf* is a compressed block of documents in the order of `_id`. Documents pass from the sorting *window* to the open leaf.
+//! The [`Sorter`] hands whole leaves out in *cuts*, which any thread can compress. The [`Packer`] gathers the results into slices.
 //!
 //! Documents wait in the sorting window and in the open leaf, so a slice cannot carry the position of the newest piece. It
 //! carries that of the newest piece up to which every document is in a finished leaf. A scan that continues there sends some
@@ -10,7 +10,8 @@
 use std::collections::VecDeque;
 
 use bson::Document;
-use headwater_block::leaves::{Finished, LeafWriter};
+use headwater_block::cut::{Cut, Cutter};
+use headwater_block::leaves::Finished;
 use headwater_block::sort::Window;
 use headwater_model::limits;
 use headwater_oplog::raw::BsonError;
@@ -28,17 +29,96 @@ pub struct Packed {
     pub last: bool,
 }
 
-/// Makes the slices of one part.
-pub struct Packer {
+/// A cut has at most this part of a slice. That is twice a usual piece, so only a window that empties at once is divided.
+const CUTS_PER_SLICE: usize = 5;
+
+/// How far the leaves of a cut bring the scan.
+#[derive(Debug, Default)]
+pub struct Reach {
+    /// The position once its first leaf is in a slice, since that has what earlier pieces left in the open leaf.
+    once_begun: Document,
+    /// The position once all its leaves are, if no document stays behind in the open leaf.
+    once_done: Option<Document>,
+    /// Whether this is the end of the part.
+    last: bool,
+}
+
+/// Sorts the documents of one part, and cuts them at the ends of leaves.
+pub struct Sorter {
     window: Window,
     window_bytes: usize,
     /// The position after each piece of the window.
     waiting: VecDeque<Document>,
     /// The position after the pieces that have left the window.
     position_after_taken: Document,
+    cutter: Cutter,
+    slice_bytes: usize,
+}
+
+impl Sorter {
+    /// Begins at the position `resume`.
+    pub fn new(resume: Document, slice_bytes: usize, window_bytes: usize) -> Self {
+        Sorter {
+            window: Window::default(),
+            window_bytes,
+            waiting: VecDeque::new(),
+            position_after_taken: resume,
+            cutter: Cutter::new(slice_bytes / CUTS_PER_SLICE),
+            slice_bytes,
+        }
+    }
+
+    /// How often a wider window might have spared the daemon a merge.
+    pub fn overflows(&self) -> u64 {
+        self.window.overflows()
+    }
+
+    /// Lets the window hold so many bytes more.
+    pub fn widen(&mut self, bytes: usize) {
+        self.window_bytes += bytes;
+    }
+
+    /// Takes the next piece, and returns the leaves that are complete now. A cut without leaves only moves the position.
+    pub fn add(&mut self, run: ScannedRun) -> Result<Vec<(Cut, Reach)>, BsonError> {
+        self.window.push_within(run.piece.reply, &run.piece.spans)?;
+        self.waiting.push_back(run.resume);
+
+        let mut all = Vec::new();
+        while (run.last || self.window.bytes() > self.window_bytes)
+            && let Some(position_after) = self.waiting.pop_front()
+        {
+            let last = run.last && self.waiting.is_empty();
+            let mut cuts = self.cutter.add(self.window.take_oldest());
+            if last || self.cutter.open_bytes() >= self.slice_bytes {
+                cuts.extend(self.cutter.end_leaf());
+            }
+
+            let position_before = std::mem::replace(&mut self.position_after_taken, position_after);
+            let reach = || Reach {
+                once_begun: position_before.clone(),
+                ..Reach::default()
+            };
+            let final_cut = cuts.pop().unwrap_or_default();
+            all.extend(cuts.into_iter().map(|cut| (cut, reach())));
+
+            let once_done = (self.cutter.open_bytes() == 0).then(|| self.position_after_taken.clone());
+            all.push((
+                final_cut,
+                Reach {
+                    once_done,
+                    last,
+                    ..reach()
+                },
+            ));
+        }
+        Ok(all)
+    }
+}
+
+/// Gathers the leaves of one part into slices.
+pub struct Packer {
     /// The position up to which all documents are in a slice.
     resume: Document,
-    writer: LeafWriter,
     /// The leaves of the next slice.
     slice: Finished,
     slice_bytes: usize,
@@ -47,53 +127,36 @@ pub struct Packer {
 
 impl Packer {
     /// Begins at the position `resume`.
-    pub fn new(resume: Document, slice_bytes: usize, window_bytes: usize) -> Self {
+    pub fn new(resume: Document, slice_bytes: usize) -> Self {
         Packer {
-            window: Window::default(),
-            window_bytes,
-            waiting: VecDeque::new(),
-            position_after_taken: resume.clone(),
             resume,
-            writer: LeafWriter::default(),
             slice: Finished::default(),
             slice_bytes,
             slices: 0,
         }
     }
 
-    /// Takes the next piece, and returns the slices that are complete now.
-    pub fn add(&mut self, run: ScannedRun) -> Result<Vec<Packed>, BsonError> {
-        self.window.push_within(run.piece.reply, &run.piece.spans)?;
-        self.waiting.push_back(run.resume);
-
+    /// Takes the leaves of the next cut, and returns the slices that are complete now.
+    pub fn add(&mut self, leaves: Vec<Finished>, reach: Reach) -> Vec<Packed> {
         let mut slices = Vec::new();
-        while (run.last || self.window.bytes() > self.window_bytes)
-            && let Some(position_after) = self.waiting.pop_front()
-        {
-            let last = run.last && self.waiting.is_empty();
-            self.writer.add(&self.window.take_oldest());
-            if last || self.writer.open_bytes() >= self.slice_bytes {
-                self.writer.end_leaf();
+        let mut once_begun = Some(reach.once_begun);
+        for leaf in leaves {
+            if self.is_full() {
+                slices.push(self.close(false));
             }
-
-            let position_before = std::mem::replace(&mut self.position_after_taken, position_after);
-            for leaf in std::mem::take(&mut self.writer.finished) {
-                if self.is_full() {
-                    slices.push(self.close(false));
-                }
-                // The first of these leaves has what earlier pieces left in the open one.
-                self.slice.append(leaf);
-                self.resume.clone_from(&position_before);
-            }
-
-            if self.writer.open_bytes() == 0 {
-                self.resume.clone_from(&self.position_after_taken);
-            }
-            if last || self.is_full() {
-                slices.push(self.close(last));
+            self.slice.append(leaf);
+            if let Some(position) = once_begun.take() {
+                self.resume = position;
             }
         }
-        Ok(slices)
+
+        if let Some(position) = reach.once_done {
+            self.resume = position;
+        }
+        if reach.last || self.is_full() {
+            slices.push(self.close(reach.last));
+        }
+        slices
     }
 
     fn close(&mut self, last: bool) -> Packed {
@@ -117,22 +180,32 @@ mod tests {
     use std::collections::BTreeSet;
 
     use bson::{RawDocument, doc, rawdoc};
+    use headwater_block::leaves::LeafWriter;
     use headwater_block::slice::documents;
     use proptest::prelude::*;
 
     use super::*;
     use crate::source::Piece;
 
+    /// Both steps, with the compression between them.
+    fn pack(runs: impl Iterator<Item = ScannedRun>, slice_bytes: usize, window_bytes: usize) -> Vec<Packed> {
+        let mut sorter = Sorter::new(doc! { "read": 0 }, slice_bytes, window_bytes);
+        let mut packer = Packer::new(doc! { "read": 0 }, slice_bytes);
+        let cuts = runs.flat_map(|run| sorter.add(run).unwrap());
+        cuts.flat_map(|(cut, reach)| packer.add(LeafWriter::default().write(&cut), reach))
+            .collect()
+    }
+
     /// The ids in each slice, and how many documents of the scan its position covers.
     fn packed(ids: &[i32], per_piece: usize, slice_bytes: usize, window_bytes: usize) -> Vec<(Vec<i32>, usize)> {
-        let mut packer = Packer::new(doc! { "read": 0 }, slice_bytes, window_bytes);
-        let (mut read, mut slices) = (0, Vec::new());
-        for piece in ids.chunks(per_piece).chain([&[][..]]) {
+        let mut read = 0;
+        let runs = ids.chunks(per_piece).chain([&[][..]]).map(|piece| {
             read += piece.len() as i32;
             let (resume, last) = (doc! { "read": read }, piece.is_empty());
             let piece = Piece::of(piece.iter().map(|id| rawdoc! { "_id": *id, "text": "x".repeat(1000) }));
-            slices.extend(packer.add(ScannedRun { piece, resume, last }).unwrap());
-        }
+            ScannedRun { piece, resume, last }
+        });
+        let slices = pack(runs, slice_bytes, window_bytes);
         assert_eq!(slices.iter().position(|slice| slice.last), Some(slices.len() - 1));
         let content = |slice: Packed| {
             let all = slice.finished.leaves.iter().flat_map(|leaf| documents(leaf).unwrap());
@@ -165,19 +238,35 @@ mod tests {
     #[test]
     fn long_ids_and_a_window_that_empties_at_once_give_no_larger_slices() {
         let documents = (0..100).map(|n| rawdoc! { "_id": format!("{}{n}", "x".repeat(50_000)) });
-        let slices = Packer::new(doc! {}, 500_000, 0).add(ScannedRun {
+        let run = ScannedRun {
             piece: Piece::of(documents),
             resume: doc! {},
             last: true,
-        });
+        };
+        let slices = pack(std::iter::once(run), 500_000, 0);
         assert_eq!(
-            slices
-                .unwrap()
-                .iter()
-                .map(|slice| slice.finished.documents)
-                .collect::<Vec<_>>(),
+            Vec::from_iter(slices.iter().map(|slice| slice.finished.documents)),
             [5; 20]
         );
+    }
+
+    #[test]
+    fn a_lagging_writer_overflows_a_narrow_window_and_random_ids_do_not() {
+        let overflows = |id: fn(i32) -> i32, window_bytes| {
+            let mut sorter = Sorter::new(doc! {}, 100_000, window_bytes);
+            for piece in 0..100 {
+                let ids = (100 * piece..100 * (piece + 1)).map(id);
+                let piece = Piece::of(ids.map(|id| rawdoc! { "_id": id, "text": "x".repeat(100) }));
+                let (resume, last) = (doc! {}, false);
+                sorter.add(ScannedRun { piece, resume, last }).unwrap();
+            }
+            sorter.overflows()
+        };
+
+        let lagging = |n| n - n / 100 % 2 * 2000;
+        assert!(overflows(lagging, 100_000) > 0);
+        assert_eq!(overflows(lagging, 400_000), 0);
+        assert_eq!(overflows(|n| n * 7919 % 10_007, 100_000), 0);
     }
 
     #[test]

@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 use super::listing::{FoundCollection, Listing};
 use super::method;
 use super::node::ScanNode;
-use super::part::{document_error, seal_error};
 use super::plan::{self, DocumentCount};
+use super::seal::{document_error, seal_error};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
 use crate::service_client::Body;
@@ -250,6 +250,7 @@ async fn send(
         count: counted.documents as u32,
         resume: sent.resume(all),
         last: false,
+        attempt: None,
     };
     let chunks = LeafSlice { header, leaves }.seal().map_err(seal_error)?;
     slot.upload(ctx.service.sync_slice(&ctx.set, Body { chunks })).await?;

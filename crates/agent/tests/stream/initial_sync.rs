@@ -351,35 +351,27 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_collections_far_from_the_order_of_their_ids_are_sampled_and_read_through_the_index() {
+async fn small_documents_are_read_by_one_cursor_in_natural_order_whatever_their_ids() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;
     let client = set.client().clone();
     type Id = fn(i32) -> i32;
-    let orders: [(&str, Id, bool); 7] = [
-        ("ascending", |n| n, false),
-        ("nearly ascending", |n| n ^ 127, false),
-        ("one late", |n| if n == 2000 { -1 } else { n }, false),
-        ("two writers", |n| ((n % 2) << 20) + n, true),
-        ("random", i32::reverse_bits, true),
-        (
-            "random later",
-            |n| {
-                if n < 1000 {
-                    n
-                } else {
-                    (n.reverse_bits() >> 1) & i32::MAX
-                }
-            },
-            true,
-        ),
-        (
-            "backfill",
-            |n| if n < 4000 { 2 * n } else { 2 * 41 * (n - 4000) + 1 },
-            true,
-        ),
+    let orders: [(&str, Id); 7] = [
+        ("ascending", |n| n),
+        ("nearly ascending", |n| n ^ 127),
+        ("one late", |n| if n == 2000 { -1 } else { n }),
+        ("two writers", |n| ((n % 2) << 20) + n),
+        ("random", i32::reverse_bits),
+        ("random later", |n| {
+            if n < 1000 {
+                n
+            } else {
+                (n.reverse_bits() >> 1) & i32::MAX
+            }
+        }),
+        ("backfill", |n| if n < 4000 { 2 * n } else { 2 * 41 * (n - 4000) + 1 }),
     ];
-    for (name, id, _) in orders {
+    for (name, id) in orders {
         let documents = (0..4096).map(|n| doc! { "_id": id(n), "text": "x".repeat(200) });
         let collection = client.database("shop").collection::<Document>(name);
         collection.insert_many(documents).await.unwrap();
@@ -400,9 +392,9 @@ async fn only_collections_far_from_the_order_of_their_ids_are_sampled_and_read_t
         .unwrap()
         .get_document("aggStageCounters")
         .unwrap();
-    assert_eq!(stages.get_i64("$sample").unwrap(), 4);
+    assert_eq!(stages.get_i64("$sample").unwrap(), 0);
     let kept = receiver.kept();
-    for (name, _, by_index) in orders {
-        assert_eq!(kept.parts_of(name) > 1, by_index, "{name}");
+    for (name, _) in orders {
+        assert_eq!(kept.parts_of(name), 1, "{name}");
     }
 }

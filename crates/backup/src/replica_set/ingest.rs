@@ -18,6 +18,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use headwater_block::slice::LeafSlice;
 use headwater_cluster::{Command, ReplicaSet, State};
 use headwater_model::{Feature, Incarnation, Namespace, NamespaceFilter, Optime, Phase};
@@ -183,9 +184,14 @@ impl ReplicaSetContext {
 
         let slice = LeafSlice::open(bytes).map_err(RequestError::invalid)?;
         let stores = self.stores_for_sync_slice(&slice.header).await?;
-        let naming = self.repository.blocks().naming();
-        let verified = self.ctx.host.blocking(move || slice.verify(|raw| naming.id(raw))).await;
-        let verified = verified.map_err(RequestError::invalid)?;
+        let portions = slice.portions().map_err(RequestError::invalid)?;
+        let verifying = portions.into_iter().map(|portion| {
+            let naming = self.repository.blocks().naming();
+            self.ctx.host.compute(move || portion.verify(|raw| naming.id(raw)))
+        });
+        let listed = try_join_all(verifying).await.map_err(RequestError::invalid)?;
+        let verified = slice.conclude(listed).map_err(RequestError::invalid)?;
+
         self.repository.blocks().put_packed(verified.blocks).await?;
         Ok((stores, verified.list))
     }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use headwater_cluster::{Command, ReplicaSet};
 use headwater_head::{Head, MissingDocument, Sample};
-use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
+use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Parallelism, Phase, limits};
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::agent::FetchRequest;
@@ -375,7 +375,7 @@ impl SyncActor {
         }
 
         let head = &self.head_store.as_ref().ok_or_else(no_head_error)?.head;
-        validate_head(head).await?;
+        validate_head(head, self.set.ctx.host.parallelism()).await?;
         // No follower may see the new incarnation before the hold of a loss exists.
         Box::pin(resync_losses::compare(&self.set, record, head)).await?;
 
@@ -426,7 +426,7 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 /// leaves up to the catalog. Of the leaves it reads about [`limits::VALIDATE_READ_BYTES`], which is everything in a
 /// small replica set. Reading all leaves would cost as much as the sync, and later checks do it; each block is named by
 /// the hash of its content, and its pack was synced to disk.
-async fn validate_head(head: &Head) -> Result<(), WorkError> {
+async fn validate_head(head: &Head, parallelism: Parallelism) -> Result<(), WorkError> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES.get() as u64).max(1);
     if one_in > 1 {
@@ -435,10 +435,12 @@ async fn validate_head(head: &Head) -> Result<(), WorkError> {
 
     let whole_collections = head.collections().filter(|collection| !collection.is_partial());
     let audits = stream::iter(whole_collections.zip(0..)).map(|(collection, offset)| async move {
-        (
-            collection,
-            head.audit(collection.uuid(), Sample { one_in, offset }).await,
-        )
+        let sample = Sample {
+            one_in,
+            offset,
+            batches_ahead: parallelism.batches_validated(),
+        };
+        (collection, head.audit(collection.uuid(), sample).await)
     });
     let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
 

@@ -122,7 +122,7 @@ impl InitialSyncMerge {
         }
 
         while let Some(group) = self.waiting.pop_front() {
-            if self.building.len() >= limits::BUILD_RUNS_AT_ONCE
+            if self.building.len() >= self.host.parallelism().runs_built()
                 && let Some(run) = self.building.next().await
             {
                 self.store_run(run)?;
@@ -207,7 +207,7 @@ impl InitialSyncMerge {
             }
 
             let runs = merge_interleaved(&self.host, &builder, runs).await?;
-            if merging.len() >= limits::BUILD_RUNS_AT_ONCE
+            if merging.len() >= self.host.parallelism().runs_built()
                 && let Some(built) = merging.next().await
             {
                 let (meta, built) = built??;
@@ -272,7 +272,7 @@ impl InitialSyncMerge {
 
 /// Merges runs that interleave, in a task for each range of keys.
 async fn merge_interleaved(host: &Host, builder: &Builder, runs: Vec<SortedRun>) -> Result<Vec<SortedRun>, WorkError> {
-    let ranges = builder.ranges(&runs).await?;
+    let ranges = builder.ranges(&runs, host.parallelism()).await?;
     if ranges.len() == 1 {
         return Ok(runs);
     }
@@ -282,7 +282,7 @@ async fn merge_interleaved(host: &Host, builder: &Builder, runs: Vec<SortedRun>)
         let runs = runs.clone();
         host.spawn_watched(async move { builder.merge_range(runs, range).await })
     });
-    let mut tasks = tasks.buffer_unordered(limits::MERGED_RANGES);
+    let mut tasks = tasks.buffer_unordered(host.parallelism().ranges_merged());
 
     // The results do not overlap, so their order does not matter.
     let mut merged = Vec::new();

@@ -19,6 +19,7 @@ fn slice(leaves: Vec<PackedLeaf>, count: usize) -> LeafSlice {
         count: count as u32,
         resume: bson::Document::new(),
         last: true,
+        attempt: None,
     };
     LeafSlice {
         header,

@@ -46,7 +46,7 @@ async fn built(blocks: &Arc<MemoryBlocks>, meta: &CollectionMeta, slices: Vec<Sl
         runs.push(builder.run(meta, some).await.unwrap());
     }
     let mut merged = Vec::new();
-    for range in builder.ranges(&runs).await.unwrap() {
+    for range in builder.ranges(&runs, Parallelism::default()).await.unwrap() {
         merged.push(builder.merge_range(runs.clone(), range).await.unwrap());
     }
     builder.merge(merged).await.unwrap()
@@ -204,6 +204,7 @@ async fn leaves(blocks: &MemoryBlocks, documents: &[Document], per_piece: usize)
         count: finished.documents,
         resume: doc! {},
         last: true,
+        attempt: None,
     };
     let slice = LeafSlice {
         header,
@@ -272,8 +273,11 @@ fn interleaved_runs_are_merged_in_ranges_of_similar_size() {
         for slice in slices(&documents, 6000) {
             runs.push(builder.run(&meta(doc! {}), &[slice]).await.unwrap());
         }
-        assert_eq!(builder.ranges(&runs[..3]).await.unwrap().len(), 1);
-        for range in builder.ranges(&runs).await.unwrap() {
+        assert_eq!(
+            builder.ranges(&runs[..3], Parallelism::default()).await.unwrap().len(),
+            1
+        );
+        for range in builder.ranges(&runs, Parallelism::default()).await.unwrap() {
             merged.push(builder.merge_range(runs.clone(), range).await.unwrap());
         }
         let records = Vec::from_iter(merged.iter().map(|run| run.root.as_ref().unwrap().records));
@@ -295,7 +299,7 @@ fn runs_that_each_overlap_the_next_are_merged_in_ranges_of_similar_size() {
         for slice in slices(&documents, 3000) {
             runs.push(builder.run(&meta(doc! {}), &[slice]).await.unwrap());
         }
-        for range in builder.ranges(&runs).await.unwrap() {
+        for range in builder.ranges(&runs, Parallelism::default()).await.unwrap() {
             records.push(
                 builder
                     .merge_range(runs.clone(), range)

@@ -136,6 +136,7 @@ impl SyncStore {
                 plan: header.plan,
                 sizes,
                 resume: header.resume,
+                attempt: header.attempt,
                 done: header.last,
             },
         ))

@@ -1,5 +1,7 @@
 //! Accepting one sync slice.
 
+use std::time::Duration;
+
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{SMALL_COLLECTIONS, SyncSliceHeader};
 
@@ -9,19 +11,31 @@ use crate::slice_error::SliceError;
 
 /// The most parts in which one collection may be scanned.
 const PARTS_MAX: u32 = 4096;
+/// How long a slice waits for its predecessor. An agent waits at least three seconds for the answer, and sends a rejected slice again.
+const PREDECESSOR_WITHIN: Duration = Duration::from_secs(2);
+
+/// Whether the slice may have been sent before its predecessor was acknowledged.
+fn may_be_early(header: &SyncSliceHeader) -> bool {
+    header.attempt.is_some_and(|attempt| header.number > attempt.first)
+}
 
 impl SyncStore {
     /// Stores a slice, or finds that it was stored before. Only the frame's header is checked here; the caller must
     /// have validated the documents, and made the blocks of leaves durable.
     pub async fn put(&self, frame: Frame) -> Result<(), SliceError> {
         let header = self.check(&frame)?;
+        if may_be_early(&header) {
+            self.wait_for_predecessor(&header).await;
+        }
+
         let part_id = (header.collection, header.part);
-        let (next, done) = match self.state().parts.get(&part_id) {
-            Some(part) => (part.sizes.len() as u32, part.done),
-            None => (0, false),
+        let (next, done, last_attempt) = match self.state().parts.get(&part_id) {
+            Some(part) => (part.sizes.len() as u32, part.done, part.attempt),
+            None => (0, false, None),
         };
         let key = self.slice_key(header.collection, header.part, header.number);
-        if header.number > next || (header.number == next && done) {
+        let follows_another_attempt = may_be_early(&header) && last_attempt != header.attempt;
+        if header.number > next || (header.number == next && (done || follows_another_attempt)) {
             return Err(SliceError::OutOfOrder { next });
         }
 
@@ -53,6 +67,25 @@ impl SyncStore {
             Err(SliceError::OutOfOrder {
                 next: next.max(header.number + 1),
             })
+        }
+    }
+
+    /// Returns once all earlier slices of the part are durable, or after [`PREDECESSOR_WITHIN`].
+    async fn wait_for_predecessor(&self, header: &SyncSliceHeader) {
+        let has_predecessor = || {
+            let state = self.state();
+            let part = state.parts.get(&(header.collection, header.part));
+            part.is_some_and(|part| part.sizes.len() >= header.number as usize)
+        };
+
+        let deadline = tokio::time::Instant::now() + PREDECESSOR_WITHIN;
+        loop {
+            // This is created before the check, so that it misses no slice.
+            let advanced = self.advanced.notified();
+            if has_predecessor() || tokio::time::timeout_at(deadline, advanced).await.is_err() {
+                return;
+            }
+            tracing::trace!(target: "mark", "sync: a slice waited for its predecessor");
         }
     }
 
@@ -133,12 +166,15 @@ impl SyncStore {
                 plan: header.plan.clone(),
                 sizes: Vec::new(),
                 resume: bson::Document::new(),
+                attempt: None,
                 done: false,
             });
         if header.number as usize == part.sizes.len() {
             part.sizes.push(size);
             part.resume = header.resume.clone();
+            part.attempt = header.attempt;
             part.done = header.last;
+            self.advanced.notify_waiters();
         }
     }
 }

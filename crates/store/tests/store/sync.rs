@@ -8,7 +8,7 @@ use headwater_host::Host;
 use headwater_model::{CollectionUuid, Epoch, Incarnation};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader, SyncEnd};
 use headwater_protocol::frame::{self, Frame, FrameKind};
-use headwater_protocol::slices::SyncSliceHeader;
+use headwater_protocol::slices::{ScanAttempt, SyncSliceHeader};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::StoreError;
 use headwater_store::repository::Repository;
@@ -57,6 +57,7 @@ fn planned(plan: &str, part: u32, number: u32, last: bool) -> Frame {
         count: 1,
         resume: bson::doc! { "after": number },
         last,
+        attempt: None,
     };
     let payload = bson::serialize_to_vec(&bson::doc! { "_id": number }).unwrap();
     Frame::open(
@@ -321,4 +322,48 @@ async fn images_are_kept_by_incarnation_and_name_and_written_once() {
     ));
     images.delete("a").await.unwrap();
     assert_eq!(images.list().await.unwrap(), ["b"]);
+}
+
+fn of_attempt(id: i64, first: u32, number: u32) -> Frame {
+    let plain = slice(0, number, false);
+    let header = SyncSliceHeader {
+        attempt: Some(ScanAttempt { id, first }),
+        ..plain.header().unwrap()
+    };
+    let sealed = frame::seal(FrameKind::SyncSlice, &header, &plain.payload().unwrap()).unwrap();
+    Frame::open(FrameKind::SyncSlice, sealed).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn slices_that_overtake_their_predecessors_wait_for_them_but_not_for_ever() {
+    let store = open(&MemoryObjects::default()).await.unwrap();
+    store.begin(begin("8.0.0")).await.unwrap();
+
+    let puts = [2, 1, 0].map(|number| store.put(of_attempt(7, 0, number)));
+    futures::future::try_join_all(puts).await.unwrap();
+    assert_eq!(store.arrived()[0].slices, 3);
+
+    let after_gap = store.put(of_attempt(7, 0, 4)).await;
+    assert!(matches!(after_gap, Err(SliceError::OutOfOrder { next: 3 })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_slice_never_follows_the_slice_of_another_attempt() {
+    for winner in [of_attempt(8, 1, 1), slice(0, 1, false)] {
+        let objects = MemoryObjects::default();
+        let store = open(&objects).await.unwrap();
+        store.begin(begin("8.0.0")).await.unwrap();
+        store.put(of_attempt(7, 0, 0)).await.unwrap();
+        store.put(winner).await.unwrap();
+
+        let next_owner = open(&objects).await.unwrap();
+        for owner in [&store, &next_owner] {
+            let early = owner.put(of_attempt(7, 0, 2)).await;
+            assert!(matches!(early, Err(SliceError::OutOfOrder { next: 2 })));
+        }
+
+        next_owner.put(of_attempt(9, 2, 2)).await.unwrap();
+        let last_owner = open(&objects).await.unwrap();
+        last_owner.put(of_attempt(9, 2, 3)).await.unwrap();
+    }
 }

@@ -118,6 +118,7 @@ pub(crate) fn header(set: &ReplicaSetContext) -> SyncSliceHeader {
         count: 1,
         resume: bson::doc! { "documents": 1_i64 },
         last: true,
+        attempt: None,
     }
 }
 

@@ -154,6 +154,7 @@ impl GeneratedAgent {
             count,
             resume: bson::doc! {},
             last: false,
+            attempt: None,
         }
     }
 
