@@ -2,6 +2,7 @@
 //!
 //! Limits are in bytes unless the name says otherwise. A limit that users can change is a default here, and a field of
 //! the Settings in `config`. A limit beyond which the code takes a second path is a [`Threshold`], which tests lower.
+//! Numbers that follow the size of the machine are in [`crate::Parallelism`].
 
 pub mod disk;
 pub mod followers;
@@ -102,11 +103,11 @@ pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
 
 /// The largest frame that the service accepts in a request: header and compressed payload.
 pub const FRAME_MAX_BYTES: usize = 64 * MIB;
-/// The oplog frames of one deployment that a daemon holds in memory, and likewise its other frames: two of the largest, or
-/// twelve usual sync slices.
+/// The oplog frames of one deployment that a daemon holds in memory, and at least as much of its other frames: two of the
+/// largest, or twelve usual sync slices.
 pub const FRAMES_PER_DEPLOYMENT_BYTES: usize = 2 * FRAME_MAX_BYTES;
-/// The same for all deployments together, so that two stalled ones leave a full share to the others.
-pub const FRAMES_OF_ALL_BYTES: usize = 3 * FRAMES_PER_DEPLOYMENT_BYTES;
+/// All deployments together get so many such shares, so that two stalled ones leave a full share to the others.
+pub const FRAME_SHARES: usize = 3;
 
 /// Connections that a daemon accepts: a quarter of [`OPEN_FILES_WANTED`].
 pub const CONNECTIONS_MAX: usize = 1024;
@@ -176,12 +177,9 @@ pub const MERGE_FAN_IN: Threshold = Threshold::new("MERGE_FAN_IN", 64, 2);
 pub const PENDING_CHANGES_MAX_BYTES: Threshold = Threshold::new("PENDING_CHANGES_MAX_BYTES", 8 * MIB, 2 << 10);
 /// Slices of an initial sync that are sorted in memory as one run.
 pub const BUILD_RUN_SLICES: u32 = 4;
-/// Runs of an initial sync that are built at once.
-pub const BUILD_RUNS_AT_ONCE: usize = 2;
-/// Ranges of keys in which interleaved runs are merged at once. Each takes a core, and at most 32 MiB for [`MERGE_FAN_IN`] runs.
-pub const MERGED_RANGES: usize = 4;
-/// Ranges are only roughly equal. So a large collection has more than are merged at once, and no core idles during a long last one.
-pub const MERGED_RANGES_MAX: u64 = 16;
+/// Ranges of keys are only roughly equal. So a large collection has so many times more than are merged at once, and no core idles
+/// during a long last one.
+pub const MERGED_RANGES_ROUNDS: u64 = 4;
 /// The least bytes for each further range. A range begins by decoding a leaf of every run, which is a twentieth of this.
 pub const MERGED_RANGE_MIN_BYTES: u64 = 80 * MIB as u64;
 /// The most bytes of documents that the validation of an initial sync reads back.
@@ -190,28 +188,19 @@ pub const VALIDATE_READ_BYTES: Threshold = Threshold::new("VALIDATE_READ_BYTES",
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
-/// Batches of such leaves that it has begun besides the one that it waits for: its sample takes 20 round trips.
-pub const VALIDATE_BATCHES_AHEAD: usize = 4;
-/// The same after the leaf of a large document, which may take 16 MiB. With one, two cores decompress such leaves.
+/// Leaves of large documents, which may take 16 MiB, that it has begun besides the one that it waits for.
 pub const VALIDATE_LARGE_LEAVES_AHEAD: usize = 1;
-/// All deployments together get so many such shares, so that two stalled ones leave a full share to the others.
-pub const FRAME_SHARES: usize = 3;
-/// Ranges of keys are only roughly equal. So a large collection has so many times more than are merged at once, and no core idles
-/// during a long last one.
-pub const MERGED_RANGES_ROUNDS: u64 = 4;
-/// Requests for the blocks of one replica set that are read ahead at once: a sixteenth of [`OPEN_FILES_WANTED`].
-pub const READ_AHEAD_REQUESTS_MAX: usize = 256;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
-/// The batches of one collection that a restore decodes at once. Eight cores decode more than a disk or a network carries.
-pub const DECODED_AHEAD_BYTES: u64 = 8 * SCAN_BATCH_BYTES as u64;
 /// The leaves that a scan or a compaction requests ahead, in all layers together. At 40 ms for a request to a bucket, that
-/// gives 500 MB/s for each collection, which is more than a core decodes.
+/// gives 500 MB/s for each collection, which is more than a core decodes. A restore reads further while it has to wait.
 pub const READ_AHEAD_BYTES: u64 = 24 * MIB as u64;
 /// The least share of one layer or run in that: one batch is read while another is consumed.
 pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
 /// The read-ahead is requested in so many batches, so that most of it is on its way while one is consumed.
 pub const READ_AHEAD_BATCHES: usize = 8;
+/// Requests for the blocks of one replica set that are read ahead at once: a sixteenth of [`OPEN_FILES_WANTED`].
+pub const READ_AHEAD_REQUESTS_MAX: usize = 256;
 /// Requests for one batch of blocks that run at once, if they are not adjacent in a pack.
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
 /// The same for scattered documents in a bucket. At 30 ms for a request, all batches together make up to 4000 a second.
@@ -481,23 +470,16 @@ pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
 pub const DBPATH_BATCH_DOCUMENTS: Threshold = Threshold::new("DBPATH_BATCH_DOCUMENTS", 4096, 16);
 /// The memory for the keys of one batch: about 700 000 short ones. An index that needs more is left to the server.
 pub const DBPATH_BATCH_KEYS_BYTES: Threshold = Threshold::new("DBPATH_BATCH_KEYS_BYTES", 28 * MIB, 64 << 10);
-/// Batches that are encoded at once. So many cores write faster than one stream delivers.
-pub const DBPATH_BATCHES_AT_ONCE: usize = 16;
-/// The keys of a collection that are sorted in memory. Their buffers may take twice as much.
+/// The keys of a collection that are sorted in memory while as many more arrive. Their buffers may take twice as much.
 pub const DBPATH_SORT_BYTES: Threshold = Threshold::new("DBPATH_SORT_BYTES", 64 * MIB, 1 << 10);
-/// Sorted runs that are merged at once, so that 16 GiB of keys need one pass, and 2 TiB two.
-pub const DBPATH_MERGED_RUNS_MAX: Threshold = Threshold::new("DBPATH_MERGED_RUNS_MAX", 128, 2);
+/// Sorted runs that are merged at once, so that 16 GiB of keys need one pass, and 4 TiB two.
+pub const DBPATH_MERGED_RUNS_MAX: Threshold = Threshold::new("DBPATH_MERGED_RUNS_MAX", 256, 2);
 /// Collections whose indexes the members of a restored replica set build at their start, each on a thread…
 pub const DBPATH_BUILDS_MAX: usize = 64;
 /// …and the memory of these builds: five large ones, where a server would run three by itself.
 pub const DBPATH_BUILDS_BYTES: u64 = 1 << 30;
 /// The members of a replica set, as in MongoDB.
 pub const REPLICA_SET_MEMBERS_MAX: usize = 50;
-const _: () = assert!(
-    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES.usual() + 2 * DBPATH_SORT_BYTES.usual() + 16 * DOCUMENT_MAX_BYTES
-        < 1 << 30,
-    "the writer of data directories stays below 1 GiB"
-);
 
 /// Patterns in the filter of a deployment. The agent may try each on every oplog entry.
 pub const FILTER_PATTERNS_MAX: usize = 100;
@@ -545,8 +527,6 @@ pub const WINDOW_IMAGE_BUDGET_MIN_BYTES: u64 = 1 << 30;
 pub const PLANS_RUNNING_MAX: usize = 8;
 /// Plans that a daemon keeps for the order that follows them, at up to [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const PLANS_KEPT: usize = 64;
-/// Members of a cluster that a restore opens at once. Each may hold a memtable, and reads 16 MiB of oplog ahead.
-pub const MEMBERS_OPENED_AT_ONCE: usize = 8;
 
 /// The rules of a restore as JSON, with their lists: about 400 000 ObjectIds. Each request for a plan carries them.
 pub const RULES_MAX_BYTES: usize = 16 * MIB;
