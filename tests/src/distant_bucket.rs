@@ -1,4 +1,4 @@
-//! MinIO behind a link with latency, which counts its requests. The link has no limit of bandwidth.
+//! MinIO behind a link with latency, which counts its requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use parking_lot::Mutex;
 
-use crate::latent_link::LatentLink;
+use crate::latent_link::{LatentLink, Line};
 use crate::{S3, s3};
 
 /// The round trip to a bucket in another region, or the time to the first byte of one in the same.
@@ -24,14 +24,14 @@ pub struct DistantBucket {
 }
 
 impl DistantBucket {
-    /// Each request takes `latency` longer, and so does each new connection.
-    pub async fn start(latency: Duration) -> Result<DistantBucket> {
+    /// Starts a new server behind such a line.
+    pub async fn start(line: impl Into<Line>) -> Result<DistantBucket> {
         let server = S3::start().await?;
         let requests = Arc::<Mutex<Requests>>::default();
         let counted = requests.clone();
         let count = move |request: &[u8]| *counted.lock().entry(kind(request)).or_default() += 1;
         Ok(DistantBucket {
-            link: LatentLink::start(server.port(), latency, Arc::new(count)).await?,
+            link: LatentLink::start(server.port(), line, Arc::new(count)).await?,
             requests,
             _server: server,
         })

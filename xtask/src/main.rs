@@ -361,7 +361,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 31] = [
+const BENCH_PARTS: [&str; 33] = [
     "sync",
     "limited",
     "large",
@@ -375,6 +375,8 @@ const BENCH_PARTS: [&str; 31] = [
     "verify",
     "dbpath",
     "distant",
+    "connections",
+    "cores",
     "follow",
     "first-load",
     "promotion",

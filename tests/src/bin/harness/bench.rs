@@ -5,6 +5,8 @@
 mod aged;
 mod comparison;
 mod compression;
+mod connections;
+mod cores;
 mod data_directory;
 mod distant;
 mod follow;
@@ -82,6 +84,8 @@ pub async fn run(arguments: &[String]) -> Result<()> {
         match part.as_str() {
             "aged" => aged::measure(scale).await?,
             "compression" => compression_alone(scale).await?,
+            "connections" => connections::measure(scale).await?,
+            "cores" => cores::measure(scale).await?,
             "own" => own::measure().await?,
             "own-dbpath" => own_data_directory().await?,
             "scattered" => scattered::measure(scale).await?,

@@ -14,7 +14,7 @@ use super::report::{now, timed};
 use super::written_source;
 
 /// A server fills four fifths of its cache, so this one holds about 4 GB of documents and their indexes.
-const CACHE_MIB: u32 = 6144;
+pub const CACHE_MIB: u32 = 6144;
 
 /// Lets all programs take turns. Each sync is compared with a dump just before it, since the speed of a virtual machine changes
 /// within minutes.
