@@ -277,6 +277,7 @@ impl Restore {
             ));
         }
 
+        let parallelism = crate::cores::of_command()?;
         let sink = self.sink();
         if let Some(sink) = &sink
             && !self.dry_run
@@ -286,7 +287,7 @@ impl Restore {
 
         let conf = self.dbpath.conf()?;
         let rules = self.rules.read()?;
-        let mut directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf)?;
+        let mut directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf, parallelism)?;
         if let Some(directories) = &mut directories
             && self.dbpath.if_empty
         {
@@ -334,7 +335,7 @@ impl Restore {
         let started = start(client, &source, request, &plan).await?;
         self.drill.announce(client, &started).await;
         let (mut done, written) = match (&sink, directories) {
-            (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
+            (Some(sink), _) => (sink.receive(client, &started, parallelism).await?, Vec::new()),
             (_, Some(directories)) => self.write_directories(client, directories, &started).await?,
             _ => (follow(client, started.id).await?, Vec::new()),
         };

@@ -1,9 +1,9 @@
 //! The scan: the initial sync of every collection, sent as sync slices.
 //!
 //! Collections are read by UUID, several at once, large ones in parts. Each part is read, sealed and sent in three
-//! concurrent steps with bounded queues between them, and the last two spread over cores and connections. The scan is not a snapshot;
-//! changes during it come by the tail.
-//! It can be killed at any moment, since every slice carries the position at which its part continues.
+//! concurrent steps with bounded queues between them, and the last two spread over cores and connections. The scan is
+//! not a snapshot; changes during it come by the tail. It can be killed at any moment, since every slice carries the
+//! position at which its part continues.
 //!
 //! A server shows its catalog without regard to the read concern, so it may show a drop that is rolled back later. A
 //! collection therefore counts as dropped only if it is absent from a listing that is made at the end and can no longer

@@ -12,6 +12,7 @@ use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::Host;
+use headwater_model::Parallelism;
 use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, DumpFile, check_root, file_mode, partial_of};
@@ -71,24 +72,35 @@ impl Sink {
     }
 
     /// Starts the stream of a restore and writes it.
-    pub async fn receive(&self, client: &Client, started: &RestoreView) -> Outcome<RestoreView> {
+    pub async fn receive(
+        &self,
+        client: &Client,
+        started: &RestoreView,
+        parallelism: Parallelism,
+    ) -> Outcome<RestoreView> {
+        let host = cores::host(parallelism)?;
         let mut progress = Progress::start();
         let outcome = tokio::select! {
             // The signal handlers must be installed before the first file is created.
             biased;
             () = signals::stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted; the partial archive was discarded")),
-            outcome = self.download(client, started, &mut progress) => outcome,
+            outcome = self.download(client, started, &host, &mut progress) => outcome,
         };
         progress.end();
         outcome
     }
 
-    async fn download(&self, client: &Client, started: &RestoreView, progress: &mut Progress) -> Outcome<RestoreView> {
-        let host = cores::host(cores::of_command()?)?;
+    async fn download(
+        &self,
+        client: &Client,
+        started: &RestoreView,
+        host: &Host,
+        progress: &mut Progress,
+    ) -> Outcome<RestoreView> {
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
             .await?;
-        let mut writer = ArchiveWriter::begin(self, !started.plan.accounts.is_empty(), &host)?;
+        let mut writer = ArchiveWriter::begin(self, !started.plan.accounts.is_empty(), host)?;
 
         // The connection reads only one piece ahead, so a task empties it while this thread checks the earlier pieces.
         let (arrived, mut pieces) = mpsc::channel(2 * host.parallelism().queue_length());

@@ -8,6 +8,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity;
 use headwater_dbpath::{Claim, Compressor, Options, Subdirectories};
+use headwater_model::Parallelism;
 use headwater_model::written;
 use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, RestorePlanView, Topology};
 use headwater_restore::dbpath::check;
@@ -185,7 +186,12 @@ impl Dbpath {
     }
 
     /// The directories for the path of `--to-dbpath`, if all of them can be written.
-    pub fn directories(&self, root: Option<&Path>, conf: &MongodConf) -> Outcome<Option<Directories>> {
+    pub fn directories(
+        &self,
+        root: Option<&Path>,
+        conf: &MongodConf,
+        parallelism: Parallelism,
+    ) -> Outcome<Option<Directories>> {
         let root = match root {
             Some(root) => root.to_owned(),
             None if *self == Dbpath::default() => return Ok(None),
@@ -216,7 +222,7 @@ impl Dbpath {
                 for_indexes: self.directory_for_indexes || conf.subdirectories.for_indexes,
             },
             builds_indexes: self.mongod.is_some(),
-            parallelism: crate::cores::of_command()?,
+            parallelism,
         };
         Ok(Some(Directories {
             root,

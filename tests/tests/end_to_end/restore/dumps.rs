@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bson::doc;
-use headwater_tests::{filler_data, until};
+use headwater_tests::{TestEnvironment, filler_data, until};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
@@ -61,6 +61,21 @@ async fn a_dump_with_a_validator_names_the_option_of_mongorestore() -> Result<()
     let target = case.target().await?;
     mongorestore(&target.uri(), &archive, &[option]).await?;
     ensure!(count(target.client(), "shop", "orders").await? == 100);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_number_of_cores_is_rejected_before_the_daemon_is_asked() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let headwater = env.headwater()?.with_env("HEADWATER_NODE_CORES", "half");
+    std::fs::create_dir_all(headwater.node_folder())?;
+    std::fs::write(headwater.node_folder().join("admin.key"), "unused")?;
+
+    let out = env.path().join("out").display().to_string();
+    for target in ["--to-dir", "--to-archive", "--to-dbpath"] {
+        let ended = headwater.run(["restore", "--at", "latest", target, &out]).await?;
+        says(&ended, 2, &["HEADWATER_NODE_CORES", "whole number of cores"])?;
+    }
     Ok(())
 }
 
