@@ -29,6 +29,7 @@ use anyhow::Result;
 use bson::doc;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, s3};
+use mongodb::{Client, Database};
 
 /// Part of every password in these tests.
 const SECRET: &str = "s3cr3t";
@@ -78,6 +79,20 @@ async fn back_up(env: &TestEnvironment, headwater: &mut Headwater) -> Result<Rep
         .await?;
     until_complete(headwater).await?;
     Ok(source)
+}
+
+/// Restarts the source with access control, and returns its database `admin` with all rights.
+async fn with_access_control(env: &TestEnvironment, source: &mut ReplicaSet) -> Result<Database> {
+    let root = doc! { "createUser": "root", "pwd": "root", "roles": ["root"] };
+    source.client().database("admin").run_command(root).await?;
+    let member = source.member_mut(0);
+    member.stop().await?;
+    let key = private_file(env.path(), "members.key", "abcdefgh")?;
+    member.spec_mut().arguments.push(format!("--keyFile={key}"));
+    member.start_again().await?;
+    Ok(Client::with_uri_str(source.uri().replace("://", "://root:root@"))
+        .await?
+        .database("admin"))
 }
 
 fn with_master_keys(env: &TestEnvironment) -> Result<Headwater> {

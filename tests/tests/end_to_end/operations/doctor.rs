@@ -7,11 +7,10 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_protocol::diagnosis::Severity::{self, Failed, Warning};
-use headwater_tests::{Headwater, ReplicaSet, TestEnvironment};
-use mongodb::{Client, Database};
+use headwater_tests::{Headwater, TestEnvironment};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
-use super::{back_up, master_keys, private_file, with_master_keys};
+use super::{back_up, master_keys, private_file, with_access_control, with_master_keys};
 
 /// Runs the command, and checks that its exit code and its advice fit its results.
 pub async fn doctor(headwater: &Headwater, flags: &[&str]) -> Result<Vec<Diagnosis>> {
@@ -39,20 +38,6 @@ pub fn has(found: &[Diagnosis], test: &str, severity: Severity, text: &str) -> R
         "no {test} is {severity:?} with {text:?}: {found:#?}"
     );
     Ok(())
-}
-
-/// Restarts the source with access control, and returns its database `admin` with all rights.
-async fn with_access_control(env: &TestEnvironment, source: &mut ReplicaSet) -> Result<Database> {
-    let root = doc! { "createUser": "root", "pwd": "root", "roles": ["root"] };
-    source.client().database("admin").run_command(root).await?;
-    let member = source.member_mut(0);
-    member.stop().await?;
-    let key = private_file(env.path(), "members.key", "abcdefgh")?;
-    member.spec_mut().arguments.push(format!("--keyFile={key}"));
-    member.start_again().await?;
-    Ok(Client::with_uri_str(source.uri().replace("://", "://root:root@"))
-        .await?
-        .database("admin"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

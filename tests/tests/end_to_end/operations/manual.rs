@@ -18,7 +18,7 @@ use mongodb::{Client, Collection};
 
 use self::page::{Step, steps, value_of};
 use self::terminal::Terminal;
-use crate::operations::workspace;
+use crate::operations::{with_access_control, workspace};
 
 /// Follows a page.
 pub struct Reader {
@@ -138,13 +138,22 @@ fn free_address() -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_readme_work() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
-    let members = Members::of(source.client());
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let admin = with_access_control(&env, &mut source).await?;
+    let reading = doc! { "createUser": "backup", "pwd": "PASSWORD", "roles": ["backup", "clusterMonitor"] };
+    let writing = doc! { "createUser": "dba", "pwd": "typed", "roles": [{ "role": "readWrite", "db": "shop" }] };
+    admin.run_command(reading).await?;
+    admin.run_command(writing).await?;
+    let members = Members::of(admin.client());
     members.fill().await?;
+
     let page = page_with(
         "README.md",
         &[
-            ("mongodb://db1,db2,db3/?replicaSet=rs0", source.uri()),
+            ("db1,db2,db3/?replicaSet=rs0", source.uri().replace("mongodb://", "")),
+            // These commands would ask for the password.
+            ("//backup@", "//backup:PASSWORD@".to_owned()),
+            ("//dba@", "//dba:typed@".to_owned()),
             ("quickstart", format!("quickstart --listen {}", free_address()?)),
             ("10.0.0.1:7480", free_address()?),
             ("10.0.0.2:7480", free_address()?),
