@@ -13,6 +13,8 @@ mod lint;
 mod matrix;
 mod named;
 mod package;
+mod release;
+mod repository;
 mod test;
 mod upgrade;
 
@@ -83,6 +85,16 @@ enum Chore {
         /// Only these checks.
         #[arg(value_parser = package::check::CHECKS.map(|(name, _)| name))]
         checks: Vec<String>,
+    },
+    /// Sets the version and tags this commit, if every part of the matrix has passed for its sources. It pushes nothing.
+    Release(release::Options),
+    /// Checks a tagged commit as `release` does, and prints its section of the changelog.
+    #[command(hide = true)]
+    ReleaseNotes {
+        /// The tag.
+        tag: String,
+        /// The address below which a browser shows the files of that commit.
+        files_url: String,
     },
     /// Builds, checks or tests the console; needs Node with npm.
     #[command(subcommand)]
@@ -289,6 +301,8 @@ fn main() -> Result<()> {
         Chore::Monitoring => monitoring(),
         Chore::Package(options) => package::run(options),
         Chore::CheckPackage { checks } => package::check::run(&checks),
+        Chore::Release(options) => release::run(options),
+        Chore::ReleaseNotes { tag, files_url } => release::print_notes(&tag, &files_url),
         Chore::Console(chore) => console::run(chore),
         Chore::Screenshots => console::screenshots(),
         Chore::Demo => demo::run(),

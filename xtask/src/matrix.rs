@@ -2,7 +2,7 @@
 //!
 //! Each part should take less than an hour on two cores, from nothing. Split one that outgrows that.
 
-mod record;
+pub mod record;
 
 use anyhow::{Context, Result, ensure};
 use xtask::builds;

@@ -32,8 +32,12 @@ pub fn version(release: &str) -> Result<&'static str> {
 }
 
 /// Returns the directory with `mongod` and `mongos` of a release such as `8.0`, and installs them first if necessary.
+/// For the default release, `HEADWATER_MONGOD_DIR` can name that directory, as on a platform for which none is pinned.
 pub fn install(release: &str) -> Result<PathBuf> {
-    bundle(release)?.install()
+    match std::env::var_os("HEADWATER_MONGOD_DIR") {
+        Some(directory) if !directory.is_empty() && release == default_release() => Ok(directory.into()),
+        _ => bundle(release)?.install(),
+    }
 }
 
 fn bundle(release: &str) -> Result<Bundle> {

@@ -2,27 +2,71 @@
 //!
 //! Each part has a file of its own, since the nightly jobs run on different machines.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::chores::{target, workspace};
+use crate::repository::Repository;
 
 /// The directory of the records, which are committed.
-const RECORDS: &str = "tests/matrix";
+pub const RECORDS: &str = "tests/matrix";
+const WITH_CHANGES: &str = " with changes";
 
-fn record_of(part: &str) -> PathBuf {
-    workspace().join(RECORDS).join(format!("{part}.txt"))
+/// The last run of a part.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Record {
+    /// Its result.
+    pub has_passed: bool,
+    /// The full hash of the commit.
+    pub commit: String,
+    /// Whether anything but the records differed from that commit.
+    pub has_changes: bool,
+    /// How long it took.
+    pub seconds: u64,
+}
+
+impl Record {
+    /// The file of a part's record, from the top level of the repository.
+    pub fn path(part: &str) -> String {
+        format!("{RECORDS}/{part}.txt")
+    }
+
+    /// Reads the text of such a file.
+    pub fn parse(text: &str) -> Option<Record> {
+        let (result, rest) = text.trim_end().split_once(" at ")?;
+        let (sources, seconds) = rest.strip_suffix(" s")?.split_once(" in ")?;
+        let commit = sources.trim_end_matches(WITH_CHANGES);
+
+        let is_hash = commit.len() >= 40 && commit.bytes().all(|digit| digit.is_ascii_hexdigit());
+        is_hash.then_some(Record {
+            has_passed: result == "passed",
+            commit: commit.to_owned(),
+            has_changes: sources.ends_with(WITH_CHANGES),
+            seconds: seconds.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let result = if self.has_passed { "passed" } else { "failed" };
+        let changes = if self.has_changes { WITH_CHANGES } else { "" };
+        writeln!(formatter, "{result} at {}{changes} in {} s", self.commit, self.seconds)
+    }
 }
 
 /// Runs a part in a process of its own. Returns whether it has passed.
 #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
 pub fn run_and_record(part: &str) -> Result<bool> {
-    let sources = sources()?;
+    let repository = Repository::own();
+    let commit = repository.git(&["rev-parse", "HEAD"])?;
+    let changes = repository.git(&["status", "--porcelain", "--", ".", &format!(":!{RECORDS}")])?;
+
     let logs = target().join("matrix");
     let log = logs.join(format!("{part}.log"));
     fs::create_dir_all(&logs)?;
@@ -38,43 +82,24 @@ pub fn run_and_record(part: &str) -> Result<bool> {
         eprintln!("── the log of {part} is {}", log.display());
     }
 
-    let result = if has_passed { "passed" } else { "failed" };
-    fs::write(
-        record_of(part),
-        format!("{result} at {sources} in {} s\n", began.elapsed().as_secs()),
-    )?;
+    let record = Record {
+        has_passed,
+        commit,
+        has_changes: !changes.is_empty(),
+        seconds: began.elapsed().as_secs(),
+    };
+    fs::write(workspace().join(Record::path(part)), record.to_string())?;
     Ok(has_passed)
 }
 
 /// A line for each part, with its last result.
 pub fn summary(parts: &[&str]) -> String {
     let line = |part: &&str| {
-        let record = fs::read_to_string(record_of(part)).unwrap_or_else(|_| "never run\n".to_owned());
+        let record = Repository::own().read(&Record::path(part));
+        let record = record.unwrap_or_else(|_| "never run\n".to_owned());
         format!("{part}: {record}")
     };
     parts.iter().map(line).collect()
-}
-
-/// The commit, and whether anything but the records differs from it.
-fn sources() -> Result<String> {
-    let commit = git(&["rev-parse", "HEAD"])?;
-    let changes = git(&["status", "--porcelain", "--", ".", &format!(":!{RECORDS}")])?;
-    Ok(if changes.is_empty() {
-        commit
-    } else {
-        format!("{commit} with changes")
-    })
-}
-
-fn git(arguments: &[&str]) -> Result<String> {
-    let output = Command::new("git").args(arguments).current_dir(workspace()).output();
-    let output = output.context("cannot run git")?;
-    ensure!(
-        output.status.success(),
-        "git: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Shows the output of a command, and also writes it to `log`. Returns whether the command has succeeded.
