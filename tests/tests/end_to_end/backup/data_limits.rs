@@ -73,28 +73,52 @@ async fn thousands_of_collections_come_back() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn documents_are_stored_once_whatever_the_order_of_their_ids() -> Result<()> {
-    let env = TestEnvironment::new().await?;
-    let source = source(&env).await?;
-    let db = source.client().database("shop");
-    let document = |id: i32| doc! { "_id": id, "token": bson::Uuid::new(), "text": "x".repeat(3000) };
-    // Each collection has 48 MB, more than an agent sorts in memory.
-    let ids = 0..16_384;
-    db.collection("nearly ascending")
-        .insert_many(ids.clone().map(|n| document(n ^ 1023)))
-        .await?;
-    db.collection("scattered")
-        .insert_many(ids.map(|n: i32| document(n.reverse_bits())))
-        .await?;
-    let headwater = backed_up(&env, &source).await?;
+/// Fills a collection of `shop` with 48 MB or more, which an agent does not sort in memory.
+async fn fill(source: &ReplicaSet, name: &str, ids: impl Iterator<Item = i32>, text_bytes: usize) -> Result<()> {
+    let document = |id: i32| doc! { "_id": id, "token": bson::Uuid::new(), "text": "x".repeat(text_bytes) };
+    let collection = source.client().database("shop").collection(name);
+    collection.insert_many(ids.map(document)).await?;
+    Ok(())
+}
+
+/// The bytes that a groom would remove, as a share of those that it would keep.
+async fn dead_share(headwater: &Headwater) -> Result<f64> {
     let groom = headwater.json(&["groom", "run", "default", "--dry-run"]).await?;
     let bytes = |name: &str| {
         groom[0]["last"][name]
-            .as_u64()
+            .as_f64()
             .with_context(|| format!("no {name} in {groom}"))
     };
-    ensure!(bytes("dead_bytes")? < bytes("living_bytes")? / 4, "{groom}");
+    Ok(bytes("dead_bytes")? / bytes("living_bytes")?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nearly_sorted_and_large_documents_are_stored_once() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = source(&env).await?;
+    fill(&source, "nearly ascending", (0..16_384).map(|n| n ^ 1023), 3000).await?;
+    fill(&source, "scattered", (0..12_000).map(i32::reverse_bits), 4200).await?;
+
+    let headwater = backed_up(&env, &source).await?;
+    let share = dead_share(&headwater).await?;
+    ensure!(share < 0.25, "{share}");
+    comes_back(&env, &headwater, &source).await.map(drop)
+}
+
+/// The agent spares the source the index of `_id`, so the daemon merges these documents.
+#[tokio::test(flavor = "multi_thread")]
+async fn small_documents_with_scattered_ids_are_stored_twice_until_a_groom() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = source(&env).await?;
+    fill(&source, "scattered", (0..16_384).map(i32::reverse_bits), 3000).await?;
+
+    let headwater = backed_up(&env, &source).await?;
+    let before = dead_share(&headwater).await?;
+    ensure!(before < 1.5, "{before}");
+
+    headwater.json(&["groom", "run", "default"]).await?;
+    let after = dead_share(&headwater).await?;
+    ensure!(after < 0.25, "{after}");
     comes_back(&env, &headwater, &source).await.map(drop)
 }
 
