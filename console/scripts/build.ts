@@ -2,7 +2,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
-import { bundle } from "./bundle";
+import { bundle } from "./bundle.ts";
 
 /** The first view may load 300 KB, of which 50 are left for its data. */
 const MAX_BYTES = 250_000;

@@ -2,7 +2,7 @@
 
 import { createServer, request } from "node:http";
 import { pipeline } from "node:stream";
-import { bundle } from "./bundle";
+import { bundle } from "./bundle.ts";
 
 const [daemon = "http://127.0.0.1:7480", port = "7490"] = process.argv.slice(2);
 

@@ -1,8 +1,8 @@
 // Writes screenshots of every page into `target/screenshots`, and those of the README into `docs/images`.
 
-import { startShop } from "../tests/environment/shop";
-import { stageMistake, tour } from "../tests/environment/tour";
-import { NARROW, WIDE } from "../tests/environment/user";
+import { startShop } from "../tests/environment/shop.ts";
+import { stageMistake, tour } from "../tests/environment/tour.ts";
+import { NARROW, WIDE } from "../tests/environment/user.ts";
 
 const IN_README: Record<string, string> = { "timeline-light-wide": "timeline", "restore-review-dark-wide": "restore" };
 const FOLDER = "../target/screenshots";

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import checker from "axe-core";
-import { startShop } from "./environment/shop";
-import { stageMistake, tour } from "./environment/tour";
-import { NARROW, WIDE } from "./environment/user";
+import { startShop } from "./environment/shop.ts";
+import { stageMistake, tour } from "./environment/tour.ts";
+import { NARROW, WIDE } from "./environment/user.ts";
 
 declare const axe: typeof checker;
 

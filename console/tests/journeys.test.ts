@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import type { AlertView, RestorePlanView, RestoreView, RewindView, UndoView } from "../generated/api";
-import { sampleOrders, startShop } from "./environment/shop";
-import type { User } from "./environment/user";
+import type { AlertView, RestorePlanView, RestoreView, RewindView, UndoView } from "../generated/api.ts";
+import { sampleOrders, startShop } from "./environment/shop.ts";
+import type { User } from "./environment/user.ts";
 
 const shop = await startShop();
 const { servers, source, target } = shop;

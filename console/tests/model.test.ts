@@ -2,16 +2,16 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { SnapshotView } from "../generated/api";
-import { deploymentOf, remedyOf } from "../src/model/alerts";
-import { haveCommonHost, restoreCommand, withDeployment } from "../src/model/commands";
-import { fieldsOf } from "../src/model/document";
-import { formatPoint, withZone } from "../src/model/format";
-import { dailyGrowth, storedSize } from "../src/model/history";
-import { instantText, parseInstant } from "../src/model/instant";
-import { joinLogin, splitLogin } from "../src/model/login";
-import { isLastSound, lostPoints, lostRanges } from "../src/model/losses";
-import { gapsOf } from "../src/model/viewport";
+import type { SnapshotView } from "../generated/api.ts";
+import { deploymentOf, remedyOf } from "../src/model/alerts.ts";
+import { haveCommonHost, restoreCommand, withDeployment } from "../src/model/commands.ts";
+import { fieldsOf } from "../src/model/document.ts";
+import { formatPoint, withZone } from "../src/model/format.ts";
+import { dailyGrowth, storedSize } from "../src/model/history.ts";
+import { instantText, parseInstant } from "../src/model/instant.ts";
+import { joinLogin, splitLogin } from "../src/model/login.ts";
+import { isLastSound, lostPoints, lostRanges } from "../src/model/losses.ts";
+import { gapsOf } from "../src/model/viewport.ts";
 
 process.env.TZ = "Europe/Berlin";
 

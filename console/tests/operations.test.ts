@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import type { ClusterView, DeploymentView, SnapshotView } from "../generated/api";
-import { eventually } from "./environment/servers";
-import { sampleOrders, startShop } from "./environment/shop";
-import type { User } from "./environment/user";
+import type { ClusterView, DeploymentView, SnapshotView } from "../generated/api.ts";
+import { eventually } from "./environment/servers.ts";
+import { sampleOrders, startShop } from "./environment/shop.ts";
+import type { User } from "./environment/user.ts";
 
 const LONG = { skip: !process.env.HEADWATER_LONG && "it runs with HEADWATER_LONG" };
 const UNAUTHORIZED = 13;

@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, test } from "node:test";
 import { Long } from "mongodb";
-import type { AlertView, CallerView, Position, RestoreView, ScheduleView, SnapshotView } from "../generated/api";
-import { counted, toMs } from "../src/model/format";
-import { ZOOM_LEVELS } from "../src/model/viewport";
-import { eventually } from "./environment/servers";
-import { startShop } from "./environment/shop";
-import { NARROW, type User } from "./environment/user";
+import type { AlertView, CallerView, Position, RestoreView, ScheduleView, SnapshotView } from "../generated/api.ts";
+import { counted, toMs } from "../src/model/format.ts";
+import { ZOOM_LEVELS } from "../src/model/viewport.ts";
+import { eventually } from "./environment/servers.ts";
+import { startShop } from "./environment/shop.ts";
+import { NARROW, type User } from "./environment/user.ts";
 
 const shop = await startShop({ HEADWATER_STORE_COPIES: "[{name: vault, uri: 'file:vault'}]" });
 const { servers, source } = shop;

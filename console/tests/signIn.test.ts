@@ -7,10 +7,10 @@ import { once } from "node:events";
 import { mkdtempSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, test } from "node:test";
-import type { AuditView, KeyView, SignedIn, SignInOffer } from "../generated/api";
-import { CLIENT_SECRET, signed, signedBy, startProvider, type Token } from "./environment/provider";
-import { eventually, PATIENCE_MS, Servers } from "./environment/servers";
-import { launch, User } from "./environment/user";
+import type { AuditView, KeyView, SignedIn, SignInOffer } from "../generated/api.ts";
+import { CLIENT_SECRET, signed, signedBy, startProvider, type Token } from "./environment/provider.ts";
+import { eventually, PATIENCE_MS, Servers } from "./environment/servers.ts";
+import { launch, User } from "./environment/user.ts";
 
 const USAGE = 2;
 const AUTH = 6;

@@ -64,7 +64,7 @@ pub(crate) fn node_package(name: &str, version: &str) -> Result<PathBuf> {
         ]);
         run(
             npm.arg("--prefix").arg(draft).arg(format!("{name}@{version}")),
-            "it needs Node 20 or newer, and the registry of npm",
+            "it needs Node 26 or newer, and the registry of npm",
         )
     })?;
     Ok(home.join("node_modules").join(name))

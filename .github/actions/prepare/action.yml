@@ -10,10 +10,10 @@ inputs:
 runs:
   using: composite
   steps:
-    # Debian 12 has Node 18, and the console's tests need 20.
+    # Debian 12 has Node 18, and the console's tests need 26.
     - uses: actions/setup-node@v4
       with:
-        node-version: 20
+        node-version: 26
     - shell: bash
       env:
         PACKAGES: ${{ inputs.packages }}

@@ -1,5 +1,5 @@
-import type { AlertKind, AlertView } from "../../generated/api";
-import { ALERT_KINDS } from "./alertKinds";
+import type { AlertKind, AlertView } from "../../generated/api.ts";
+import { ALERT_KINDS } from "./alertKinds.ts";
 
 /** Finding the alerts surveys all deployments, so pages that only mention them ask less often. */
 export const ALERTS_POLL_MS = 30_000;

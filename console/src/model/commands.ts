@@ -7,8 +7,8 @@ import type {
   RewindRequest,
   Topology,
   UndoRequest,
-} from "../../generated/api";
-import { instantText } from "./instant";
+} from "../../generated/api.ts";
+import { instantText } from "./instant.ts";
 
 type Flags = Record<string, string | string[] | boolean | null | undefined>;
 

@@ -1,6 +1,6 @@
 // Numbers and times as text.
 
-import type { Position, StorageView } from "../../generated/api";
+import type { Position, StorageView } from "../../generated/api.ts";
 
 export type Zone = "local" | "utc";
 /** Milliseconds since 1970, RFC 3339, or an oplog position. */

@@ -1,7 +1,7 @@
 // The past of a backup's size, from the snapshots and the oplog that it still has.
 
-import type { OplogAmount, SnapshotView } from "../../generated/api";
-import { offsetMs, toMs, type Zone } from "./format";
+import type { OplogAmount, SnapshotView } from "../../generated/api.ts";
+import { offsetMs, toMs, type Zone } from "./format.ts";
 
 /** A value that holds from one time to another, in milliseconds since 1970. */
 export interface Bar {

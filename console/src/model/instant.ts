@@ -1,7 +1,7 @@
 // Instants as users type them. Every form here means the same to `--at` on the command line.
 
-import type { At, Position } from "../../generated/api";
-import { formatTime, formatZoned, offsetMs, type Zone } from "./format";
+import type { At, Position } from "../../generated/api.ts";
+import { formatTime, formatZoned, offsetMs, type Zone } from "./format.ts";
 
 export const INSTANT_EXAMPLES =
   "latest, -15m, 15:25, 2026-11-22 10:33:11, a snapshot id, or an oplog position such as 1795343068,24";

@@ -1,8 +1,8 @@
 // What a deletion of snapshots makes impossible to restore, by the rules of `headwater snapshot delete`.
 
-import type { Position, SnapshotView, Timeline, TimelineRange } from "../../generated/api";
-import { comparePositions } from "./instant";
-import { isCovered } from "./viewport";
+import type { Position, SnapshotView, Timeline, TimelineRange } from "../../generated/api.ts";
+import { comparePositions } from "./instant.ts";
+import { isCovered } from "./viewport.ts";
 
 /**
  * Every instant of a range needs a snapshot at or before it, and no snapshot before a repair gives an instant after

@@ -1,8 +1,8 @@
 // The geometry of a timeline.
 
-import type { At, Position, Range, SnapshotView } from "../../generated/api";
-import { type Moment, toMs } from "./format";
-import { comparePositions, DAY_MS } from "./instant";
+import type { At, Position, Range, SnapshotView } from "../../generated/api.ts";
+import { type Moment, toMs } from "./format.ts";
+import { comparePositions, DAY_MS } from "./instant.ts";
 
 /** The first and the last millisecond that a timeline shows. */
 export type Viewport = [number, number];

@@ -23,7 +23,7 @@ interface Props {
 /** The timeline as a slider for pointer and keyboard. `Lanes` draws it. */
 export function TimelineChart({ marks, viewport, onViewport, selected, onSelect }: Props) {
   const [element, width] = useWidth();
-  const press = useRef<{ x: number; from: number; instant?: string | null; isDrag?: boolean }>();
+  const press = useRef<{ x: number; from: number; instant?: string | null; isDrag?: boolean } | undefined>(undefined);
   const [from, to] = viewport;
   const length = to - from;
   const current = selected ?? to;

@@ -69,10 +69,16 @@ export function Select<T extends string>({ label, hint, options, value, onValue 
   );
 }
 
-export function Choice({ label, hint, ...input }: Labelled & InputHTMLAttributes) {
+type ChoiceProps = Labelled &
+  Pick<InputHTMLAttributes, "name" | "checked" | "defaultChecked" | "disabled" | "required" | "onChange"> & {
+    type?: "radio";
+  };
+
+/** A checkbox, unless `type` makes it a radio button. */
+export function Choice({ label, hint, type, ...input }: ChoiceProps) {
   return (
     <label class="choice">
-      <input type="checkbox" {...input} />
+      <input {...(type === "radio" ? { type } : { type: "checkbox" })} {...input} />
       <span>
         <bdi>{label}</bdi> <small>{hint}</small>
       </span>

@@ -4,7 +4,7 @@ import { generateKeyPairSync, type KeyObject, sign } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import Provider from "oidc-provider";
-import { freePort } from "./servers";
+import { freePort } from "./servers.ts";
 
 export const CLIENT_SECRET = "a secret with + and %";
 const GROUPS: Record<string, string[]> = { ann: ["dba"], bob: ["dba", "platform"], eve: ["guests"] };

@@ -10,8 +10,8 @@ import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { MongoClient } from "mongodb";
-import type { CreatedKey, DeploymentView, KeyRole, Position } from "../../generated/api";
-import { comparePositions, positionText } from "../../src/model/instant";
+import type { CreatedKey, DeploymentView, KeyRole, Position } from "../../generated/api.ts";
+import { comparePositions, positionText } from "../../src/model/instant.ts";
 
 /** Only a hang takes this long, also on a loaded machine. */
 export const PATIENCE_MS = 120_000;

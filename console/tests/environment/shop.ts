@@ -1,8 +1,8 @@
 // The data that tests and screenshots use.
 
 import { Decimal128, type Document } from "mongodb";
-import { Servers } from "./servers";
-import { type Device, launch, type User, visit } from "./user";
+import { Servers } from "./servers.ts";
+import { type Device, launch, type User, visit } from "./user.ts";
 
 export type Order = Document & { _id: number };
 

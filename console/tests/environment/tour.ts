@@ -1,8 +1,8 @@
 // Every page of the console, for the accessibility checker and for screenshots.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Shop, sampleOrders } from "./shop";
-import type { User } from "./user";
+import { type Shop, sampleOrders } from "./shop.ts";
+import type { User } from "./user.ts";
 
 /** Gives the pages something to show. `pauseMs` spreads the events over the timeline. */
 export async function stageMistake({ servers, collection, add, stored }: Shop, pauseMs: number) {

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { type Browser, chromium, type Locator, type Page } from "playwright-core";
-import { bundle } from "../../scripts/bundle";
-import { PATIENCE_MS } from "./servers";
+import { bundle } from "../../scripts/bundle.ts";
+import { PATIENCE_MS } from "./servers.ts";
 
 /** More stops than any page has. */
 const MAX_TABS = 400;
@@ -52,10 +52,13 @@ export async function visit(browser: Browser, url: string, device: Device, act: 
 }
 
 export class User {
-  constructor(
-    readonly page: Page,
-    private readonly device: Device,
-  ) {}
+  readonly page: Page;
+  private readonly device: Device;
+
+  constructor(page: Page, device: Device) {
+    this.page = page;
+    this.device = device;
+  }
 
   /** Finds a control as a screen reader would. Of a button and the same one in its dialog, it is the latter. */
   find(role: Role, name: string | RegExp, within: Page | Locator = this.page) {
