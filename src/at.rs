@@ -11,7 +11,7 @@ mod zone;
 use headwater_config::quantity::milliseconds;
 use headwater_model::{SnapshotId, Ts};
 use headwater_protocol::admin::At;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 /// The forms that `--at` accepts, for messages.
@@ -19,7 +19,7 @@ pub const FORMS: &str = "latest, a time such as 15:25, 'yesterday 15:00' or '202
                          as -15m, a snapshot's id, or an oplog position T,I such as 1795343591,42";
 
 /// Parses an instant. Times ago and times without a date are relative to `now`; times without a zone are in its zone.
-pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
+pub fn parse(text: &str, now: &ZonedDateTime) -> Result<At, String> {
     let text = unquoted(text);
     if text.eq_ignore_ascii_case("latest") || text.eq_ignore_ascii_case("now") {
         return Ok(At::Latest);
@@ -71,7 +71,7 @@ pub struct Typed {
 
 impl Typed {
     /// See [`parse`].
-    pub fn parse(text: &str, now: &Zoned) -> Result<Typed, String> {
+    pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Typed, String> {
         let at = parse(text, now)?;
         let is_ago = parse_time_ago(unquoted(text), now) == Some(Ok(at.clone()));
         Ok(Typed { at, is_ago })
@@ -93,7 +93,7 @@ fn snapshot(id: &str) -> Result<At, String> {
 }
 
 /// Parses `-15m`, `-1.5h` and `15 minutes ago`; `None` for other forms.
-fn parse_time_ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
+fn parse_time_ago(text: &str, now: &ZonedDateTime) -> Option<Result<At, String>> {
     let lower = text.to_lowercase();
     // The names of the zones of Chicago and Santiago end with "ago", too.
     let without_ago = lower

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_host::Entropy;
+use headwater_host::real::OsEntropy;
 use headwater_host::real::read_text;
 use headwater_model::limits::KEY_MAX_BYTES;
 use headwater_model::written;
 use headwater_protocol::access;
-use rand::RngCore;
-use rand::rngs::OsRng;
 use tempfile::NamedTempFile;
 
 /// Random bytes of a cluster's key, which is written in hexadecimal digits.
@@ -101,8 +101,8 @@ fn read_or_make(path: &Path) -> Outcome<String> {
 pub fn new_api_key() -> String {
     let mut id = [0; 4];
     let mut secret = [0; 32];
-    OsRng.fill_bytes(&mut id);
-    OsRng.fill_bytes(&mut secret);
+    OsEntropy.fill(&mut id);
+    OsEntropy.fill(&mut secret);
     access::key_text(id, secret)
 }
 
@@ -228,7 +228,7 @@ fn write_line(path: &Path, text: String) -> Outcome<String> {
 
 fn random_hex(len: usize) -> String {
     let mut bytes = vec![0_u8; len];
-    OsRng.fill_bytes(&mut bytes);
+    OsEntropy.fill(&mut bytes);
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 

@@ -2,11 +2,11 @@
 
 use headwater_model::Ts;
 use headwater_protocol::admin::Position;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 /// The time by this machine's clock, in its time zone. `cli::typed_time` corrects a time such as `-15m` by the source's clock.
-pub fn now() -> Zoned {
-    Zoned::now()
+pub fn now() -> ZonedDateTime {
+    ZonedDateTime::now()
 }
 
 /// A position in both of its forms: `2026-11-22T10:33:11Z,42 (1795343591,42)`.

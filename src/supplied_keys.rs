@@ -1,6 +1,5 @@
 //! Keys that the user supplies in files, as Kubernetes mounts Secrets. A daemon follows these files while it runs.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ impl SuppliedKeys {
     }
 
     /// Takes each key into use, and again whenever its file changes. A file may appear later, and a wrong one stops no backup.
-    pub async fn follow(&self, api: &Api) -> Infallible {
+    pub async fn follow(&self, api: &Api) -> ! {
         let followers = self.files.iter().map(async |(purpose, file)| {
             let mut in_use = None;
             let mut failures = 0_u32;

@@ -1,7 +1,6 @@
 //! Notifies systemd of readiness, status and liveness, by the protocol of `sd_notify(3)`. Without `NOTIFY_SOCKET` nothing
 //! is sent. The crate `sd-notify` is not used: it lacks abstract sockets, and blocks while the queue is full.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
@@ -25,7 +24,7 @@ pub async fn ready_until(stop: impl Future<Output = ()>, livez: &[String], statu
     tokio::select! {
         biased;
         () = stop => notify("STOPPING=1\nSTATUS=stopping"),
-        never = keep_alive(livez, status) => match never {},
+        never = keep_alive(livez, status) => never,
     }
 }
 
@@ -42,9 +41,9 @@ pub fn livez_urls(listen: SocketAddr, is_secured: bool) -> Vec<String> {
     addresses.into_iter().map(url).collect()
 }
 
-async fn keep_alive(livez: &[String], status: impl Fn() -> String) -> Infallible {
+async fn keep_alive(livez: &[String], status: impl Fn() -> String) -> ! {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     let timeout = std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok());

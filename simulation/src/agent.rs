@@ -7,7 +7,7 @@ use headwater_agent::orders::Connections;
 use headwater_agent::{AgentSettings, run_with};
 use parking_lot::Mutex;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tokio::sync::watch;
 
 use crate::http_client::AgentWire;
@@ -86,7 +86,7 @@ impl AgentMachine {
                         sets: parts.oracle.sets().to_vec(),
                         obstacles: parts.obstacles.of(name),
                         life,
-                        rng: Mutex::new(StdRng::seed_from_u64(seed)),
+                        rng: Mutex::new(SmallRng::seed_from_u64(seed)),
                     }),
                 };
                 if mutants::is(Mutant::TaskOutlivesOwner) {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use headwater_node::channels::{Channel, Channels, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::{Instant, sleep};
 
@@ -120,22 +120,22 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         World::bounce_daemon(
             daemons[0].clone(),
             world.parts.clone(),
-            rng.r#gen(),
+            rng.random(),
             Duration::from_secs(5),
         )
         .await;
-        sleep(Duration::from_millis(rng.gen_range(0..10_000))).await;
+        sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
         match loss {
             "agent_down" => world.agents.iter().for_each(|agent| agent.borrow_mut().kill()),
             "store_unreachable" => store.set_hanging(true),
             "store_full" => store.set_full(true),
-            "node_down" => daemons[1].borrow_mut().kill(rng.r#gen()),
+            "node_down" => daemons[1].borrow_mut().kill(rng.random()),
             _ => {
-                let survivor = rng.gen_range(0..daemons.len());
+                let survivor = rng.random_range(0..daemons.len());
                 daemons.swap(0, survivor);
                 daemons[1..]
                     .iter()
-                    .for_each(|daemon| daemon.borrow_mut().kill(rng.r#gen()));
+                    .for_each(|daemon| daemon.borrow_mut().kill(rng.random()));
             }
         }
         pager.until(AlertEvent::Begin, loss).await?;

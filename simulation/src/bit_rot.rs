@@ -7,8 +7,8 @@ use headwater_model::DeploymentName;
 use headwater_protocol::admin::At;
 use headwater_protocol::integrity::{CheckRequest, CheckState, CheckView, VerificationRequest};
 use headwater_store::objects::Objects;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt};
 use tokio::time::Instant;
 
 use crate::cluster_restores;
@@ -69,7 +69,7 @@ pub async fn rot(world: &World) -> Result<(), Violation> {
     for _ in 0..objects {
         flip(world, &mut rng).await;
     }
-    if rng.gen_bool(0.5) {
+    if rng.random_bool(0.5) {
         restart(world, &mut rng).await?;
     }
     // Before the check, a restore may be refused, but it must not be wrong.
@@ -92,7 +92,7 @@ pub async fn rot(world: &World) -> Result<(), Violation> {
 
 /// Flips a bit in an object of the replica set. Fences and the name of the cluster are spared, since daemons read them before
 /// they offer anything.
-async fn flip(world: &World, rng: &mut StdRng) {
+async fn flip(world: &World, rng: &mut SmallRng) {
     let bare = world.parts.oracle.store().bare();
     let contents = bare.contents();
     let all: Vec<_> = contents
@@ -102,9 +102,9 @@ async fn flip(world: &World, rng: &mut StdRng) {
     if all.is_empty() {
         return;
     }
-    let (key, bytes) = all[rng.gen_range(0..all.len())];
+    let (key, bytes) = all[rng.random_range(0..all.len())];
     world.parts.oracle.store().record_rotten(bytes.clone());
-    let (mut rotten, bit) = (bytes.to_vec(), rng.gen_range(0..bytes.len() * 8));
+    let (mut rotten, bit) = (bytes.to_vec(), rng.random_range(0..bytes.len() * 8));
     rotten[bit / 8] ^= 1 << (bit % 8);
     trace::mark("store: a bit flipped");
     trace::line(&format!("bit {bit} of {key} flips"));
@@ -115,7 +115,7 @@ async fn flip(world: &World, rng: &mut StdRng) {
 }
 
 /// Restarts all daemons, so that they have no data in memory.
-pub(crate) async fn restart(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+pub(crate) async fn restart(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     for daemon in &world.daemons {
         daemon.borrow_mut().kill(rng.next_u64());
         daemon.borrow_mut().boot(&world.parts);
@@ -132,7 +132,7 @@ pub(crate) async fn restart(world: &World, rng: &mut StdRng) -> Result<(), Viola
 }
 
 /// Restores some of the offered instants, and every snapshot. With `must`, no restore may be refused.
-async fn restores(world: &World, rng: &mut StdRng, must: bool) {
+async fn restores(world: &World, rng: &mut SmallRng, must: bool) {
     let Some(timeline) = user_actions::timeline(world, 0).await else {
         return;
     };

@@ -13,8 +13,8 @@ use headwater_protocol::integrity::{CheckRequest, CheckState};
 use headwater_protocol::retention::{ScheduleChange, SnapshotChange};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::Objects;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt};
 use tokio::time::sleep;
 
 use crate::costs::{self, Costs};
@@ -75,7 +75,7 @@ struct Calendar<'a> {
     world: &'a World,
     copy: &'a Store,
     name: DeploymentName,
-    rng: StdRng,
+    rng: SmallRng,
     promises: Promises,
     began_s: u32,
     aim: Aim,
@@ -135,7 +135,7 @@ pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violati
         if events.is_empty() {
             events.extend(0..EVENTS);
         }
-        let event = events.swap_remove(calendar.rng.gen_range(0..events.len()));
+        let event = events.swap_remove(calendar.rng.random_range(0..events.len()));
         trace::line(&format!("day {day} begins, with event {event}"));
         // No server keeps a transaction open for a day. Copies and comparisons wait for those that are prepared when they begin.
         workload::finish(&mut set::lock(&world.parts.oracle.sets()[0]));
@@ -219,7 +219,7 @@ impl Calendar<'_> {
         match event {
             0 => self.order(UserRequest::Resync(name)).await?,
             1 => {
-                let hours = [24, 72, 168, 336][self.rng.gen_range(0..4)];
+                let hours = [24, 72, 168, 336][self.rng.random_range(0..4)];
                 let change = ScheduleChange {
                     retention: RetentionChange {
                         point_in_time_window_hours: Some(hours),
@@ -241,7 +241,7 @@ impl Calendar<'_> {
                 self.copy.set_hanging(false);
             }
             7 => {
-                let daemon = world.daemons[self.rng.gen_range(0..world.daemons.len())].clone();
+                let daemon = world.daemons[self.rng.random_range(0..world.daemons.len())].clone();
                 World::bounce_daemon(daemon, world.parts.clone(), self.rng.next_u64(), HALF).await;
             }
             _ => self.damage(event == 8).await?,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use crate::mongo::{Shared, set};
 use crate::mutants::{self, Mutant};
@@ -49,7 +49,7 @@ pub fn start_faults(world: &std::rc::Rc<World>) {
         crate::process::spawn(async move {
             let mut rng = world.parts.rng(kind);
             loop {
-                let pause = rng.gen_range(1..=2 * every * 1000);
+                let pause = rng.random_range(1..=2 * every * 1000);
                 tokio::time::sleep(Duration::from_millis(pause)).await;
                 if !world.faults.get() {
                     return;
@@ -60,36 +60,36 @@ pub fn start_faults(world: &std::rc::Rc<World>) {
     }
 }
 
-pub(crate) fn span(rng: &mut StdRng, most_ms: u64) -> Duration {
+pub(crate) fn span(rng: &mut SmallRng, most_ms: u64) -> Duration {
     // Mostly short, rarely long.
-    let most = if rng.gen_bool(0.8) { most_ms / 8 } else { most_ms };
-    Duration::from_millis(rng.gen_range(1..=most.max(2)))
+    let most = if rng.random_bool(0.8) { most_ms / 8 } else { most_ms };
+    Duration::from_millis(rng.random_range(1..=most.max(2)))
 }
 
 /// A daemon, and an agent or another daemon that talks to it.
-fn someone(world: &World, rng: &mut StdRng) -> (Peer, Peer) {
-    let at = rng.gen_range(0..world.daemons.len());
+fn someone(world: &World, rng: &mut SmallRng) -> (Peer, Peer) {
+    let at = rng.random_range(0..world.daemons.len());
     let daemon = names::DAEMONS[at];
-    if world.daemons.len() > 1 && rng.gen_bool(0.6) {
+    if world.daemons.len() > 1 && rng.random_bool(0.6) {
         trace::mark("network: members apart");
         return (daemon, names::DAEMONS[(at + 1) % world.daemons.len()]);
     }
-    let agent = names::AGENTS[rng.gen_range(0..world.agents.len())];
+    let agent = names::AGENTS[rng.random_range(0..world.agents.len())];
     (daemon, agent)
 }
 
 /// One of the source's replica sets.
-fn some_set<'a>(world: &'a World, rng: &mut StdRng) -> &'a Shared {
+fn some_set<'a>(world: &'a World, rng: &mut SmallRng) -> &'a Shared {
     match world.parts.oracle.sets() {
         [only] => only,
-        several => &several[rng.gen_range(0..several.len())],
+        several => &several[rng.random_range(0..several.len())],
     }
 }
 
-async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
+async fn inject(world: &World, kind: &'static str, rng: &mut SmallRng) {
     match kind {
         "kill daemon" => {
-            let daemon = world.daemons[rng.gen_range(0..world.daemons.len())].clone();
+            let daemon = world.daemons[rng.random_range(0..world.daemons.len())].clone();
             let away = span(rng, 20_000);
             World::bounce_daemon(daemon, world.parts.clone(), rng.next_u64(), away).await;
         }
@@ -108,7 +108,7 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
             futures::future::join(futures::future::join_all(daemons), futures::future::join_all(agents)).await;
         }
         "kill agent" => {
-            let agent = world.agents[rng.gen_range(0..world.agents.len())].clone();
+            let agent = world.agents[rng.random_range(0..world.agents.len())].clone();
             // With this mutant the agent stays away for longer than the lag that the oracle tolerates, so that a hidden lag
             // is noticed.
             let longer = if mutants::is(Mutant::ShownAsProtected) { 60 } else { 0 };
@@ -118,7 +118,7 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
         "pause" => pause(world, rng),
         "partition" => {
             let (daemon, agent) = someone(world, rng);
-            match rng.gen_range(0..3) {
+            match rng.random_range(0..3) {
                 0 => world.parts.network.interrupt(agent, daemon),
                 1 => world.parts.network.interrupt(daemon, agent),
                 _ => {
@@ -136,7 +136,7 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
             world.parts.oracle.store().set_full(false);
         }
         "full disk" => {
-            let full = world.daemons[rng.gen_range(0..world.daemons.len())]
+            let full = world.daemons[rng.random_range(0..world.daemons.len())]
                 .borrow()
                 .full
                 .clone();
@@ -145,10 +145,10 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
             full.set(false);
         }
         "clock" => {
-            let by = rng.gen_range(-5_000_000..5_000_000);
+            let by = rng.random_range(-5_000_000..5_000_000);
             trace::mark("clock set");
             trace::line(&format!("a clock is set by {by} ms"));
-            world.daemons[rng.gen_range(0..world.daemons.len())]
+            world.daemons[rng.random_range(0..world.daemons.len())]
                 .borrow()
                 .clock
                 .jump(by);
@@ -157,19 +157,19 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
         "member" => {
             let source = some_set(world, rng);
             let members = set::lock(source).members.len();
-            let at = rng.gen_range(0..members);
+            let at = rng.random_range(0..members);
             set::lock(source).restart(at, span(rng, 15_000));
             if set::lock(source).primary == at && members > 1 {
-                tokio::time::sleep(Duration::from_millis(rng.gen_range(100..3000))).await;
+                tokio::time::sleep(Duration::from_millis(rng.random_range(100..3000))).await;
                 set::lock(source).elect();
             }
         }
         "lag" => {
             let source = some_set(world, rng);
             let members = set::lock(source).members.len();
-            set::lock(source).stick(rng.gen_range(0..members), span(rng, 20_000));
+            set::lock(source).stick(rng.random_range(0..members), span(rng, 20_000));
         }
-        "truncate" => set::lock(some_set(world, rng)).truncate(rng.gen_range(5..400)),
+        "truncate" => set::lock(some_set(world, rng)).truncate(rng.random_range(5..400)),
         "replace" => members::replace(world, rng).await,
         "drain" => members::drain(world, rng).await,
         "remove" => members::remove(world, rng).await,
@@ -184,8 +184,8 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
 }
 
 /// Lets one type of actor of a daemon panic, or loses messages to its actors.
-async fn disturb_actors(world: &World, kind: &str, rng: &mut StdRng) {
-    let daemon = &world.daemons[rng.gen_range(0..world.daemons.len())];
+async fn disturb_actors(world: &World, kind: &str, rng: &mut SmallRng) {
+    let daemon = &world.daemons[rng.random_range(0..world.daemons.len())];
     let Some(faults) = daemon
         .borrow()
         .process
@@ -197,21 +197,21 @@ async fn disturb_actors(world: &World, kind: &str, rng: &mut StdRng) {
     if kind == "panic" {
         let chosen = faults.lock().seen.iter().copied().choose(rng);
         // Five in a row end the process, if the node cannot work without the actor.
-        let times = if rng.gen_bool(0.1) { 5 } else { 1 };
-        faults.lock().panics = chosen.map(|actor| (actor, rng.gen_range(0..4), times));
+        let times = if rng.random_bool(0.1) { 5 } else { 1 };
+        faults.lock().panics = chosen.map(|actor| (actor, rng.random_range(0..4), times));
         // An idle actor runs every ten seconds.
         tokio::time::sleep(Duration::from_secs(10)).await;
         faults.lock().panics = None;
     } else {
-        faults.lock().lost = [50, 300, 1000][rng.gen_range(0..3)];
+        faults.lock().lost = [50, 300, 1000][rng.random_range(0..3)];
         tokio::time::sleep(span(rng, 20_000)).await;
         faults.lock().lost = 0;
     }
 }
 
-fn pause(world: &World, rng: &mut StdRng) {
+fn pause(world: &World, rng: &mut SmallRng) {
     let span = span(rng, 40_000);
-    let at = rng.gen_range(0..world.daemons.len() + world.agents.len());
+    let at = rng.random_range(0..world.daemons.len() + world.agents.len());
     trace::mark("process paused");
     trace::line(&format!("process {at} stands still for {} ms", span.as_millis()));
     match world.daemons.get(at) {

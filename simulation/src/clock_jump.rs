@@ -7,8 +7,8 @@ use std::time::Duration;
 use headwater_cluster::alerts::AlertKind;
 use headwater_model::{SnapshotId, Ts};
 use headwater_protocol::admin::{At, Timeline};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 use crate::oracle::Violation;
@@ -26,14 +26,14 @@ const SMALL_JUMP_MS: i64 = 3 * 86_400_000;
 const SETTLES: Duration = Duration::from_secs(70);
 
 /// Sets all clocks back or forward by days or months, and corrects them.
-pub async fn jump_for_a_while(world: &World, rng: &mut StdRng) {
-    let by_ms = [-JUMP_MS, -SMALL_JUMP_MS, SMALL_JUMP_MS, JUMP_MS][rng.gen_range(0..4)];
+pub async fn jump_for_a_while(world: &World, rng: &mut SmallRng) {
+    let by_ms = [-JUMP_MS, -SMALL_JUMP_MS, SMALL_JUMP_MS, JUMP_MS][rng.random_range(0..4)];
     trace::mark("all clocks jumped");
     trace::line(&format!("all clocks jump by {by_ms} ms"));
     world.time_server_error_ms.set(by_ms);
     time::jump_all(by_ms);
 
-    sleep(Duration::from_millis(rng.gen_range(1..40_000))).await;
+    sleep(Duration::from_millis(rng.random_range(1..40_000))).await;
     trace::line("all clocks are right");
     time::jump_all(-world.time_server_error_ms.take());
 }
@@ -62,8 +62,8 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     for (by_ms, is_wrong) in [(-JUMP_MS, true), (JUMP_MS, false), (JUMP_MS, true), (-JUMP_MS, false)] {
         trace::line(&format!("all clocks jump by {by_ms} ms"));
         time::jump_all(by_ms);
-        let daemon = world.daemons[rng.gen_range(0..world.daemons.len())].clone();
-        World::bounce_daemon(daemon, world.parts.clone(), rng.r#gen(), Duration::from_secs(5)).await;
+        let daemon = world.daemons[rng.random_range(0..world.daemons.len())].clone();
+        World::bounce_daemon(daemon, world.parts.clone(), rng.random(), Duration::from_secs(5)).await;
         sleep(SETTLES / 2).await;
         taken.push(take_snapshot(world).await?);
 

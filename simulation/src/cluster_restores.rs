@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use headwater_model::{SnapshotId, Ts};
 use headwater_protocol::admin::{At, Position, Range, SnapshotView, Timeline};
-use rand::Rng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 use tokio::time::Instant;
 
 use crate::mongo::catalog;
@@ -28,20 +28,20 @@ const SEALED_WITHIN: Duration = Duration::from_secs(300);
 const STEPS: usize = 6;
 
 /// Restores all members at one of the instants that are offered for the whole cluster.
-pub async fn some(world: &World, at: usize, timeline: &Timeline, rng: &mut StdRng, must: bool) {
+pub async fn some(world: &World, at: usize, timeline: &Timeline, rng: &mut SmallRng, must: bool) {
     let snapshots: Vec<&SnapshotView> = checkpoints(timeline).collect();
-    if !snapshots.is_empty() && rng.gen_bool(0.3) {
-        let chosen = snapshots[rng.gen_range(0..snapshots.len())].id.clone();
+    if !snapshots.is_empty() && rng.random_bool(0.3) {
+        let chosen = snapshots[rng.random_range(0..snapshots.len())].id.clone();
         either(world, at, At::Snapshot(chosen), rng, must).await;
     } else if !timeline.whole_cluster.is_empty() {
-        let range = timeline.whole_cluster[rng.gen_range(0..timeline.whole_cluster.len())];
+        let range = timeline.whole_cluster[rng.random_range(0..timeline.whole_cluster.len())];
         let time = time(world, range, rng);
         either(world, at, At::Position(time.into()), rng, must).await;
     }
 }
 
 /// Restores the cluster right after some of the steps by which a shard follows an operation on the catalog.
-pub async fn inside_operations(world: &World, timeline: &Timeline, rng: &mut StdRng) {
+pub async fn inside_operations(world: &World, timeline: &Timeline, rng: &mut SmallRng) {
     let (mut steps, commands) = (Vec::new(), format!("{}.$cmd", catalog::DB));
     for set in world.parts.oracle.sets() {
         let oplog = &set::lock(set).oplog;
@@ -54,14 +54,14 @@ pub async fn inside_operations(world: &World, timeline: &Timeline, rng: &mut Std
         ranges.any(|range| (Ts::from(range.from)..=Ts::from(range.to)).contains(at))
     };
     steps.retain(is_offered);
-    let chosen: Vec<Ts> = steps.choose_multiple(rng, STEPS).copied().collect();
+    let chosen: Vec<Ts> = steps.sample(rng, STEPS).copied().collect();
     for at in chosen {
         merged(world, 0, At::Position(at.into()), true).await;
     }
 }
 
-async fn either(world: &World, at: usize, wanted: At, rng: &mut StdRng, must: bool) {
-    match rng.gen_bool(0.4) {
+async fn either(world: &World, at: usize, wanted: At, rng: &mut SmallRng, must: bool) {
+    match rng.random_bool(0.4) {
         true => merged(world, at, wanted, must).await,
         false => whole(world, at, wanted, must).await,
     }
@@ -74,17 +74,17 @@ pub fn checkpoints(timeline: &Timeline) -> impl DoubleEndedIterator<Item = &Snap
 }
 
 /// A cluster time in a range: one of its ends, one at which a transaction is prepared, or any other.
-fn time(world: &World, range: Range, rng: &mut StdRng) -> Ts {
+fn time(world: &World, range: Range, rng: &mut SmallRng) -> Ts {
     let (from, to) = (Ts::from(range.from), Ts::from(range.to));
     let sets = world.parts.oracle.sets();
-    let set = set::lock(&sets[rng.gen_range(0..sets.len())]);
+    let set = set::lock(&sets[rng.random_range(0..sets.len())]);
     let transactions = &set.oplog.transactions;
-    let time = match rng.gen_range(0..8) {
+    let time = match rng.random_range(0..8) {
         0 => from,
         1 => to,
-        2 => Ts(rng.gen_range(from.0..=to.0)),
+        2 => Ts(rng.random_range(from.0..=to.0)),
         3..6 if !transactions.is_empty() => {
-            let transaction = &transactions[rng.gen_range(0..transactions.len())];
+            let transaction = &transactions[rng.random_range(0..transactions.len())];
             let decided = set.oplog.position(transaction.decided.unwrap_or_default()).ts;
             let prepared = transaction.first.1.ts;
             let times = [
@@ -92,11 +92,11 @@ fn time(world: &World, range: Range, rng: &mut StdRng) -> Ts {
                 transaction.commit.unwrap_or(prepared),
                 Ts(decided.0.saturating_sub(1)),
             ];
-            times[rng.gen_range(0..times.len())]
+            times[rng.random_range(0..times.len())]
         }
         _ => {
             let (first, last) = (set.oplog.count_at(from), set.oplog.count_at(to));
-            set.oplog.position(rng.gen_range(first..=last.max(first))).ts
+            set.oplog.position(rng.random_range(first..=last.max(first))).ts
         }
     };
     time.clamp(from, to)

@@ -20,7 +20,7 @@ use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::Objects;
 use headwater_store::ownership;
 use headwater_store::sealed::Keyring;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -113,7 +113,10 @@ pub(crate) async fn save(world: &World, copy: &Store) -> Saved {
 pub(crate) async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
     let (mut rng, mut saved) = (world.parts.rng("copy"), Vec::new());
     while world.faults.get() && world.parts.oracle.violation().is_none() {
-        let (fault, span) = (rng.gen_range(0..8), Duration::from_millis(rng.gen_range(1..25_000)));
+        let (fault, span) = (
+            rng.random_range(0..8),
+            Duration::from_millis(rng.random_range(1..25_000)),
+        );
         copy.set_hanging(fault == 0);
         copy.set_full(fault == 1);
         copy.outage(span * u32::from(fault == 2));

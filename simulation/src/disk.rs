@@ -9,8 +9,8 @@ use futures::future::{BoxFuture, FutureExt};
 use headwater_host::memory::{MemoryDisk, MemoryKv};
 use headwater_host::{Kv, KvError, Op, Pair};
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::mutants::{self, Mutant};
 use crate::obstacles::OwnObstacles;
@@ -62,7 +62,7 @@ pub struct SimKv {
     draw: DiskDraw,
     health: Health,
     full: Full,
-    rng: Arc<Mutex<StdRng>>,
+    rng: Arc<Mutex<SmallRng>>,
     promises: DurableWrites,
     obstacles: OwnObstacles,
 }
@@ -86,7 +86,7 @@ impl SimKv {
             full: full.clone(),
             promises,
             obstacles,
-            rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
+            rng: Arc::new(Mutex::new(SmallRng::seed_from_u64(seed))),
         }
     }
 
@@ -130,9 +130,9 @@ impl Kv for SimKv {
     fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
         let (delay_ms, fails) = {
             let mut rng = self.rng.lock();
-            let usual = rng.gen_range(0..=self.draw.flush_ms);
-            let slow = rng.gen_range(0..1000) < self.draw.slow;
-            let fails = rng.gen_range(0..10_000) < self.draw.eio;
+            let usual = rng.random_range(0..=self.draw.flush_ms);
+            let slow = rng.random_range(0..1000) < self.draw.slow;
+            let fails = rng.random_range(0..10_000) < self.draw.eio;
             match self.health.is_restored() {
                 true => (usual.max(self.obstacles.flush_ms()), false),
                 false => (usual * if slow { 100 } else { 1 }, fails),

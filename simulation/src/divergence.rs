@@ -8,8 +8,8 @@ use bson::doc;
 use headwater_model::{ReplicaSetId, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::integrity::{CheckRequest, CheckState, CheckView};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use tokio::time::sleep;
 
@@ -121,9 +121,9 @@ async fn compare_under_faults(world: &World, id: &ReplicaSetId) -> Option<CheckV
 }
 
 /// Changes documents and definitions under no-op entries. The first change is a new collection.
-fn diverge(source: &mut Mongo, rng: &mut StdRng) {
+fn diverge(source: &mut Mongo, rng: &mut SmallRng) {
     for change in 0..CHANGES {
-        let (now, name) = (source.oplog.count(), format!("unlogged{}", rng.r#gen::<u32>()));
+        let (now, name) = (source.oplog.count(), format!("unlogged{}", rng.random::<u32>()));
         let (locked, _) = source.oplog.held(now);
         let all = source.oplog.collections(now);
         let free = all.filter(|(uuid, meta)| !locked.contains(uuid) && !["bank", "config"].contains(&meta.db.as_str()));
@@ -141,7 +141,7 @@ fn diverge(source: &mut Mongo, rng: &mut StdRng) {
             Some((uuid, mut meta)) => {
                 let document = source.oplog.documents(uuid, now, 0).choose(rng);
                 match (
-                    rng.gen_range(0..4),
+                    rng.random_range(0..4),
                     document.map(|(record, document)| (record, document.clone())),
                 ) {
                     (0, Some((record, _))) => Effect::Remove(uuid, record),

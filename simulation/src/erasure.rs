@@ -14,8 +14,8 @@ use headwater_protocol::retention::ScheduleChange;
 use headwater_store::layout;
 use headwater_store::objects::Objects;
 use headwater_store::pack::format;
-use rand::RngCore;
-use rand::rngs::StdRng;
+use rand::Rng;
+use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 use crate::calendar::{self, Aim, DAY_S, HALF, ask};
@@ -57,7 +57,7 @@ fn phone_of(person: u32) -> u32 {
     PEOPLE + person
 }
 
-fn add_people(mongo: &mut Mongo, rng: &mut StdRng) -> Place {
+fn add_people(mongo: &mut Mongo, rng: &mut SmallRng) -> Place {
     let uuid = mongo.new_uuid();
     // The workload leaves this database alone.
     let people = Place::create(mongo, "bank", "people", uuid, &["_id"]);

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headwater_protocol::admin::ReplicaSetStatus;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::drill::newest;
@@ -42,14 +42,14 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         let asked = (owner + 1) % world.daemons.len();
         until_applied(world, asked, "the owner was killed", OWNER_FOLLOWED_WITHIN).await?;
         world.daemons[owner].borrow_mut().boot(&world.parts);
-        sleep(Duration::from_millis(rng.gen_range(0..10_000))).await;
+        sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
     }
 
     let (_, agent) = until_whole(world).await?;
     world.agents[agent].borrow_mut().kill();
     until_applied(world, 0, "the agent was killed", AGENT_FOLLOWED_WITHIN).await?;
     world.agents[agent].borrow_mut().boot(&world.parts);
-    sleep(Duration::from_millis(rng.gen_range(0..10_000))).await;
+    sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
 
     let (_, agent) = until_whole(world).await?;
     if let Some(process) = &world.agents[agent].borrow().process {

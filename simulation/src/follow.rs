@@ -11,8 +11,8 @@ use futures::future::{join, join_all};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, RestoreView};
 use headwater_protocol::follow::{FollowerState, FollowerView, PromotionRequest};
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt};
 use tokio::time::{Instant, sleep};
 
 use crate::drill::{STEP, advance_time, drop_all, is_offered, newest};
@@ -138,11 +138,11 @@ impl<'a> Standby<'a> {
     async fn disturb_target(&self) {
         let mut random = self.world.parts.rng("target");
         // A small server stays small after the faults.
-        self.target.lock().costliest_transaction = random.gen_bool(0.7).then(|| 1 << random.gen_range(0..6));
+        self.target.lock().costliest_transaction = random.random_bool(0.7).then(|| 1 << random.random_range(0..6));
         while self.has_faults() && self.world.parts.draw.mode == Mode::Swarm {
-            self.target.lock().lost_per_thousand = [0, 0, 2, 10][random.gen_range(0..4)];
-            self.target.lock().failed_per_thousand = [0, 5, 30, 300][random.gen_range(0..4)];
-            sleep(Duration::from_millis(random.gen_range(1..60_000))).await;
+            self.target.lock().lost_per_thousand = [0, 0, 2, 10][random.random_range(0..4)];
+            self.target.lock().failed_per_thousand = [0, 5, 30, 300][random.random_range(0..4)];
+            sleep(Duration::from_millis(random.random_range(1..60_000))).await;
 
             self.target.lock().step_down();
             sleep(chaos::span(&mut random, 40_000)).await;
@@ -227,7 +227,7 @@ impl<'a> Standby<'a> {
             .next()
             .ok_or_else(|| failed("there is no source"))?;
 
-        let away = Duration::from_millis(random.gen_range(0..3000));
+        let away = Duration::from_millis(random.random_range(0..3000));
         let bounce_agents = world
             .agents
             .iter()
@@ -243,7 +243,7 @@ impl<'a> Standby<'a> {
         let (_, last_good) = join(join_all(bounce_agents), attack).await;
 
         // The daemons die before, while or after they apply the drops.
-        sleep(Duration::from_millis(random.gen_range(0..5000))).await;
+        sleep(Duration::from_millis(random.random_range(0..5000))).await;
         let daemons = world.daemons.iter().cloned();
         join_all(
             daemons.map(|daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY)),
@@ -261,7 +261,7 @@ impl<'a> Standby<'a> {
     }
 
     /// Orders a promotion, and returns its point in time.
-    async fn order_promotion(&self, restore: u64, random: &mut StdRng) -> Result<At, Violation> {
+    async fn order_promotion(&self, restore: u64, random: &mut SmallRng) -> Result<At, Violation> {
         let world = self.world;
         let began = Instant::now();
         loop {
@@ -272,7 +272,7 @@ impl<'a> Standby<'a> {
                 .map_or(At::Latest, |(_, at)| at);
             let promotion = PromotionRequest {
                 restore: Some(restore),
-                verify: random.gen_bool(0.5),
+                verify: random.random_bool(0.5),
                 ..PromotionRequest::new(at.clone())
             };
 
@@ -296,7 +296,7 @@ impl<'a> Standby<'a> {
         let mut random = world.parts.rng("promotion");
         let (ordered, promoted) = loop {
             let ordered = self.order_promotion(restore, &mut random).await?;
-            sleep(Duration::from_millis(random.gen_range(0..1500))).await;
+            sleep(Duration::from_millis(random.random_range(0..1500))).await;
             let bounce = |daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY);
             join_all(world.daemons.iter().cloned().map(bounce)).await;
 

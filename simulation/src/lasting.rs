@@ -21,8 +21,8 @@ use headwater_host::Host;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::admin::AddDeployment;
 use headwater_store::sealed::{Keyring, SealedObjects};
-use rand::RngCore;
-use rand::rngs::StdRng;
+use rand::Rng;
+use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent::AgentMachine;
@@ -117,14 +117,14 @@ pub async fn run(world: &Rc<World>) -> Result<(), Violation> {
     };
     match select(Box::pin(judged), Box::pin(phase.write())).await {
         Either::Left((judged, _)) => judged?,
-        Either::Right((never, _)) => match never {},
+        Either::Right((never, _)) => never,
     }
     phase.check_data().await
 }
 
 impl<'a> Phase<'a> {
     /// Restarts all processes with other settings, and starts standby agents.
-    fn equip(world: &'a Rc<World>, layout: Layout, rng: &mut StdRng) -> Result<Phase<'a>, Violation> {
+    fn equip(world: &'a Rc<World>, layout: Layout, rng: &mut SmallRng) -> Result<Phase<'a>, Violation> {
         trace::line("the phase of lasting faults begins");
         let parts = &world.parts;
         let reliable = StoreDraw {
@@ -210,7 +210,7 @@ impl<'a> Phase<'a> {
     }
 
     /// Writes to the source without end, and never so that a follower would pause for long.
-    async fn write(&self) -> std::convert::Infallible {
+    async fn write(&self) -> ! {
         let mut rng = self.world.parts.rng("lasting workload");
         let draw = WorkloadDraw {
             ddl: 0,
@@ -228,7 +228,7 @@ impl<'a> Phase<'a> {
         }
     }
 
-    async fn strike(&self, faults: &LastingFaults, rng: &mut StdRng) -> Result<(), Violation> {
+    async fn strike(&self, faults: &LastingFaults, rng: &mut SmallRng) -> Result<(), Violation> {
         trace::line(&format!("lasting faults: {faults:?}"));
         let World { parts, daemons, .. } = &**self.world;
 

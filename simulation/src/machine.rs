@@ -8,8 +8,8 @@ use headwater_host::memory::MemoryDisk;
 use headwater_host::real::TlsAcceptor;
 use headwater_host::{Kv, Op};
 use headwater_store::backend::bucket::S3Bucket;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 
 use crate::daemon::Run;
 use crate::disk::Full;
@@ -159,15 +159,15 @@ impl Machine {
     }
 
     /// Flips a bit on the disk, and returns the key of the value. The machine must be off.
-    pub fn rot(&mut self, rng: &mut StdRng) -> Option<String> {
+    pub fn rot(&mut self, rng: &mut SmallRng) -> Option<String> {
         // Parts of Raft snapshots that a crash left behind are never read, so damage there would go unnoticed.
         let pairs = self.disk.durable().into_iter();
         let pairs: Vec<_> = pairs.filter(|(key, _)| !key.starts_with(b"raft/piece/")).collect();
         if pairs.is_empty() || self.rotten.is_some() {
             return None;
         }
-        let (key, before) = pairs[rng.gen_range(0..pairs.len())].clone();
-        let (mut after, bit) = (before.clone(), rng.gen_range(0..before.len() * 8));
+        let (key, before) = pairs[rng.random_range(0..pairs.len())].clone();
+        let (mut after, bit) = (before.clone(), rng.random_range(0..before.len() * 8));
         after[bit / 8] ^= 1 << (bit % 8);
         if mutants::is(Mutant::RotUnnoticed) {
             after = codec::frame(&key, &after[FRAME_BYTES.min(after.len())..]);

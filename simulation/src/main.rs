@@ -297,7 +297,7 @@ fn many(arguments: &Arguments) -> ExitCode {
         sums.failed.len()
     );
     for outcome in &sums.failed {
-        report(outcome);
+        let _ = report(outcome);
     }
     if sums.failed.is_empty() {
         ExitCode::SUCCESS

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use headwater_protocol::admin::{ClusterView, NodeView};
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt};
 
 use crate::chaos::span;
 use crate::names::DAEMONS;
@@ -61,8 +61,8 @@ async fn until_replaced(world: &World, at: usize, old: u64) {
 }
 
 /// A machine and the number of its node, if the cluster is complete and no other node is being replaced.
-pub(crate) async fn one_of_a_whole_cluster(world: &World, rng: &mut StdRng) -> Option<(usize, u64)> {
-    let at = rng.gen_range(0..world.daemons.len());
+pub(crate) async fn one_of_a_whole_cluster(world: &World, rng: &mut SmallRng) -> Option<(usize, u64)> {
+    let at = rng.random_range(0..world.daemons.len());
     if world.replacing.get() {
         return None;
     }
@@ -73,7 +73,7 @@ pub(crate) async fn one_of_a_whole_cluster(world: &World, rng: &mut StdRng) -> O
 }
 
 /// A daemon loses its disk, and joins as a new node.
-pub async fn replace(world: &World, rng: &mut StdRng) {
+pub async fn replace(world: &World, rng: &mut SmallRng) {
     let (away, seed) = (span(rng, 20_000), rng.next_u64());
     let Some((at, old)) = one_of_a_whole_cluster(world, rng).await else {
         return;
@@ -99,11 +99,11 @@ pub(crate) async fn join_anew(world: &World, (at, old): (usize, u64), seed: u64,
 
 /// Flips a bit on a daemon's own disk while the machine is off. The daemon must refuse to start with it. In a cluster of
 /// several it then joins as a new node; a daemon that its cluster cannot do without gets its disk repaired.
-pub async fn rot(world: &World, rng: &mut StdRng) {
+pub async fn rot(world: &World, rng: &mut SmallRng) {
     let (spell, seeds) = (span(rng, 20_000), (rng.next_u64(), rng.next_u64()));
     let chosen = match world.daemons.len() {
         1 | 2 if world.replacing.replace(true) => None,
-        1 | 2 => Some((rng.gen_range(0..world.daemons.len()), None)),
+        1 | 2 => Some((rng.random_range(0..world.daemons.len()), None)),
         _ => one_of_a_whole_cluster(world, rng)
             .await
             .map(|(at, old)| (at, Some(old))),
@@ -133,9 +133,9 @@ pub async fn rot(world: &World, rng: &mut StdRng) {
 }
 
 /// Drains a node, and ends that after a while.
-pub async fn drain(world: &World, rng: &mut StdRng) {
-    let at = rng.gen_range(0..world.daemons.len());
-    let (asked, spell) = (rng.gen_range(0..world.daemons.len()), span(rng, 40_000));
+pub async fn drain(world: &World, rng: &mut SmallRng) {
+    let at = rng.random_range(0..world.daemons.len());
+    let (asked, spell) = (rng.random_range(0..world.daemons.len()), span(rng, 40_000));
     let Some(node) = view(world).await.and_then(|view| Some(node_at(&view, at)?.id)) else {
         return;
     };
@@ -152,8 +152,8 @@ pub async fn drain(world: &World, rng: &mut StdRng) {
 }
 
 /// Drains and removes a node. Its machine joins as a new one, with an empty disk.
-pub async fn remove(world: &World, rng: &mut StdRng) {
-    let (asked, seed) = (rng.gen_range(0..world.daemons.len()), rng.next_u64());
+pub async fn remove(world: &World, rng: &mut SmallRng) {
+    let (asked, seed) = (rng.random_range(0..world.daemons.len()), rng.next_u64());
     let Some((at, old)) = one_of_a_whole_cluster(world, rng).await else {
         return;
     };

@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use futures::future::{OptionFuture, join4};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 
 use crate::follow::Standby;
 use crate::oracle::Violation;
@@ -22,28 +22,28 @@ const EACH: f64 = 0.6;
 const JUDGED_COPIES: usize = 2;
 
 /// The random numbers that choose the features of a seed; `None` if it does not mix.
-pub fn of(seed: u64) -> Option<StdRng> {
+pub fn of(seed: u64) -> Option<SmallRng> {
     let mut rng = scenario::own(seed, "mixture");
-    rng.gen_bool(MIXED).then_some(rng)
+    rng.random_bool(MIXED).then_some(rng)
 }
 
 /// Adds the features of this seed.
 pub fn adapt(draw: &mut Draw) {
     let Some(mut rng) = of(draw.seed) else { return };
-    if rng.gen_bool(EACH) {
+    if rng.random_bool(EACH) {
         copy::add(draw);
     }
-    if rng.gen_bool(EACH) {
+    if rng.random_bool(EACH) {
         follow::add(draw);
     }
-    if rng.gen_bool(EACH) {
-        draw.chaos.trash = Some(rng.gen_range(20..80));
+    if rng.random_bool(EACH) {
+        draw.chaos.trash = Some(rng.random_range(20..80));
         draw.deletion_delay_s = None;
     }
-    if rng.gen_bool(EACH) {
-        draw.chaos.time_server = Some(rng.gen_range(15..80));
+    if rng.random_bool(EACH) {
+        draw.chaos.time_server = Some(rng.random_range(15..80));
     }
-    draw.has_set_backs = rng.gen_bool(EACH);
+    draw.has_set_backs = rng.random_bool(EACH);
 }
 
 /// Runs the faults of the seed with all its features, and then brings each of these to its end. The world is idle afterwards.

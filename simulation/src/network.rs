@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use headwater_protocol::internal;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::trace;
@@ -115,7 +115,7 @@ struct Sent {
 }
 
 struct Links {
-    rng: StdRng,
+    rng: SmallRng,
     draw: NetworkDraw,
     listeners: BTreeMap<Peer, mpsc::UnboundedSender<Delivery>>,
     /// Interrupted links, in one direction each: from, to.
@@ -139,7 +139,7 @@ impl Network {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let network = Network {
             links: Rc::new(RefCell::new(Links {
-                rng: StdRng::seed_from_u64(seed),
+                rng: SmallRng::seed_from_u64(seed),
                 draw,
                 listeners: BTreeMap::new(),
                 interrupted: BTreeSet::new(),
@@ -203,12 +203,12 @@ impl Network {
     fn fate(&self, from: Peer, to: Peer) -> (Duration, bool) {
         let mut links = self.links.borrow_mut();
         let draw = links.draw;
-        let mut delay = links.rng.gen_range(0..=draw.delay_ms);
-        if links.rng.gen_range(0..1000) < draw.slow {
+        let mut delay = links.rng.random_range(0..=draw.delay_ms);
+        if links.rng.random_range(0..1000) < draw.slow {
             trace::mark("network: late message");
-            delay *= links.rng.gen_range(2..=100);
+            delay *= links.rng.random_range(2..=100);
         }
-        let lost = links.rng.gen_range(0..1000) < draw.lost;
+        let lost = links.rng.random_range(0..1000) < draw.lost;
         if lost {
             trace::mark("network: message lost");
         }
@@ -220,7 +220,7 @@ impl Network {
         let twice = {
             let mut links = self.links.borrow_mut();
             let twice = links.draw.twice;
-            links.rng.gen_range(0..1000) < twice
+            links.rng.random_range(0..1000) < twice
         };
         if twice {
             trace::mark("network: message doubled");

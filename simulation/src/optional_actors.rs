@@ -8,8 +8,8 @@ use std::time::Duration;
 use headwater_host::real::TlsAcceptor;
 use headwater_protocol::integrity::AlertEvent;
 use jiff::Timestamp;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 
@@ -47,7 +47,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let rng = &mut world.parts.rng("optional actors");
 
     for at in 0..world.daemons.len() {
-        panic_in(world, "certificate reloader", &[at], rng.gen_range(0..4)).await?;
+        panic_in(world, "certificate reloader", &[at], rng.random_range(0..4)).await?;
     }
     renew(&pem)?;
     sleep(RESTARTS_WITHIN).await;
@@ -89,12 +89,12 @@ async fn panic_in(world: &World, actor: &'static str, daemons: &[usize], polls: 
 }
 
 /// The status may show a date only when every lock has it.
-async fn interrupt_locks(world: &World, bucket: &LockedBucket, rng: &mut StdRng) -> Result<(), Violation> {
+async fn interrupt_locks(world: &World, bucket: &LockedBucket, rng: &mut SmallRng) -> Result<(), Violation> {
     bucket.add_a_day();
     // A rebuilt keeper reads the rule at once, and a running one only after minutes.
     panic_in(world, "lock keeper", &[0, 1, 2], 0).await?;
     until("an extension of the locks", async || bucket.is_partly_extended()).await?;
-    panic_in(world, "lock keeper", &[0, 1, 2], rng.gen_range(0..30)).await?;
+    panic_in(world, "lock keeper", &[0, 1, 2], rng.random_range(0..30)).await?;
     let mut shown: Option<Timestamp> = None;
     let is_shown = async || {
         let locks = user_actions::status(world, 0)
@@ -115,10 +115,10 @@ async fn interrupt_locks(world: &World, bucket: &LockedBucket, rng: &mut StdRng)
 }
 
 /// The copy must be whole right after a panic, and then get further.
-async fn interrupt_copy(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+async fn interrupt_copy(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     let store = world.parts.copy.as_ref().ok_or_else(|| failed("there is no copy"))?;
     user_actions::snapshot(world, 0).await;
-    panic_in(world, "copier", &[0, 1, 2], rng.gen_range(0..100)).await?;
+    panic_in(world, "copier", &[0, 1, 2], rng.random_range(0..100)).await?;
     copy::judge(world, copy::save(world, store).await).await?;
     let (_, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
     let newest = crate::drill::newest(&source);
@@ -131,7 +131,7 @@ async fn interrupt_copy(world: &World, rng: &mut StdRng) -> Result<(), Violation
 }
 
 /// The only daemon that has opened the incident must also resolve it.
-async fn interrupt_alarm(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+async fn interrupt_alarm(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     let pager = world
         .parts
         .pager
@@ -141,11 +141,11 @@ async fn interrupt_alarm(world: &World, rng: &mut StdRng) -> Result<(), Violatio
     daemons.shuffle(rng);
     let (survivor, lost) = daemons.split_at(1);
     for at in lost {
-        world.daemons[*at].borrow_mut().kill(rng.r#gen());
+        world.daemons[*at].borrow_mut().kill(rng.random());
     }
     pager.until(AlertEvent::Begin, "no_leader").await?;
     for actor in ["leader alarm", "alert relay", "node supervisor"] {
-        panic_in(world, actor, survivor, rng.gen_range(0..4)).await?;
+        panic_in(world, actor, survivor, rng.random_range(0..4)).await?;
     }
     world.heal();
     pager.until(AlertEvent::End, "no_leader").await?;

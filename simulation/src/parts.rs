@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use headwater_model::ReplicaSetId;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 use crate::alarm::Pager;
 use crate::disk::Health;
@@ -77,7 +77,7 @@ impl Parts {
     }
 
     /// A random number generator for this name.
-    pub fn rng(&self, name: &str) -> StdRng {
-        StdRng::seed_from_u64(self.seed_of(name, 0))
+    pub fn rng(&self, name: &str) -> SmallRng {
+        SmallRng::seed_from_u64(self.seed_of(name, 0))
     }
 }

@@ -20,8 +20,8 @@ use headwater_host::spawn::Probe;
 use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Lane, Lanes, Resources, Spawn};
 use headwater_model::Parallelism;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep};
@@ -73,9 +73,9 @@ pub struct ActorFaults {
 
 /// The cores and the memory of the process with this seed.
 fn machine(seed: u64) -> Parallelism {
-    let mut rng = StdRng::seed_from_u64(seed.wrapping_add(2));
-    let cores = 1 << rng.gen_range(0..=6);
-    let memory_bytes = (512 << 20) << rng.gen_range(0..=7);
+    let mut rng = SmallRng::seed_from_u64(seed.wrapping_add(2));
+    let cores = 1 << rng.random_range(0..=6);
+    let memory_bytes = (512 << 20) << rng.random_range(0..=7);
     Parallelism::new(cores, memory_bytes)
 }
 
@@ -112,12 +112,12 @@ impl Process {
             actor_faults: actor_faults.clone(),
             life: life.clone(),
             queue,
-            rng: Mutex::new(StdRng::seed_from_u64(seed)),
+            rng: Mutex::new(SmallRng::seed_from_u64(seed)),
             schedule,
         });
         let host = Host {
             clock: Arc::new(clock),
-            entropy: Arc::new(Bytes(Mutex::new(StdRng::seed_from_u64(seed.wrapping_add(1))))),
+            entropy: Arc::new(Bytes(Mutex::new(SmallRng::seed_from_u64(seed.wrapping_add(1))))),
             blocking: tasks.clone(),
             lanes: tasks.clone(),
             spawn: tasks,
@@ -228,15 +228,15 @@ struct Tasks {
     orphans: Orphans,
     life: KillSwitch,
     queue: mpsc::UnboundedSender<Box<dyn FnOnce() -> Job + Send>>,
-    rng: Mutex<StdRng>,
+    rng: Mutex<SmallRng>,
     schedule: Schedule,
     actor_faults: Arc<Mutex<ActorFaults>>,
 }
 
 impl Tasks {
-    fn rng(&self) -> StdRng {
+    fn rng(&self) -> SmallRng {
         let mut rng = self.rng.lock();
-        StdRng::seed_from_u64(rng.next_u64())
+        SmallRng::seed_from_u64(rng.next_u64())
     }
 
     fn start_job(&self, job: impl FnOnce() -> Job + Send + 'static) {
@@ -287,7 +287,7 @@ impl Lanes for Tasks {
 
     fn loses_message(&self) -> bool {
         let lost = self.actor_faults.lock().lost;
-        let is_lost = lost > 0 && self.rng.lock().gen_ratio(lost, 1000);
+        let is_lost = lost > 0 && self.rng.lock().random_ratio(lost, 1000);
         if is_lost {
             trace::mark("actor: message lost");
         }
@@ -301,8 +301,8 @@ impl Blocking for Tasks {
         let most = self.schedule.blocking_ms;
         self.start_job(move || {
             Box::pin(async move {
-                let delay = if rng.gen_ratio(1, 8) {
-                    rng.gen_range(0..=most)
+                let delay = if rng.random_ratio(1, 8) {
+                    rng.random_range(0..=most)
                 } else {
                     0
                 };
@@ -318,7 +318,7 @@ impl Blocking for Tasks {
 /// Creates orders of tasks that a fair queue never has: sometimes a task that could run is moved behind all others.
 struct DelayedTask {
     future: Job,
-    rng: StdRng,
+    rng: SmallRng,
     put_off: u32,
 }
 
@@ -327,7 +327,7 @@ impl Future for DelayedTask {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let put_off = self.put_off;
-        if put_off > 0 && self.rng.gen_range(0..1000) < put_off {
+        if put_off > 0 && self.rng.random_range(0..1000) < put_off {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -335,7 +335,7 @@ impl Future for DelayedTask {
     }
 }
 
-struct Bytes(Mutex<StdRng>);
+struct Bytes(Mutex<SmallRng>);
 
 impl Entropy for Bytes {
     fn fill(&self, bytes: &mut [u8]) {

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::RngCore;
-use rand::rngs::StdRng;
+use rand::Rng;
+use rand::rngs::SmallRng;
 use tokio::time::{sleep, timeout};
 
 use crate::mongo::{set, workload};
@@ -52,7 +52,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     run::rest(world).await
 }
 
-async fn crash_the_founder_while_it_adds_a_voter(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+async fn crash_the_founder_while_it_adds_a_voter(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     until_half_changed(world, 1).await?;
     let mut founder = world.daemons[0].borrow_mut();
     founder.kill(rng.next_u64());
@@ -91,7 +91,7 @@ async fn delay_the_last_report(world: &World) {
 }
 
 /// The new primary has the first entry of a transaction, but not its last.
-fn elect_within_a_transaction(world: &World, rng: &mut StdRng) {
+fn elect_within_a_transaction(world: &World, rng: &mut SmallRng) {
     let mut source = set::lock(&world.parts.oracle.sets()[0]);
     let known = source.oplog.transactions.len();
     let first = loop {
@@ -105,7 +105,7 @@ fn elect_within_a_transaction(world: &World, rng: &mut StdRng) {
 }
 
 /// Removes a node, and kills all daemons once the first of the two entries of that change is durable on a majority.
-async fn cut_power_while_members_change(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+async fn cut_power_while_members_change(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     let chosen = members::one_of_a_whole_cluster(world, rng).await;
     let (at, node) = chosen.ok_or_else(|| failed("the cluster is not whole"))?;
     tokio::select! {
@@ -123,7 +123,7 @@ async fn cut_power_while_members_change(world: &World, rng: &mut StdRng) -> Resu
     joined.map_err(|_| failed("the node was not replaced"))
 }
 
-async fn restore_without_a_majority(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+async fn restore_without_a_majority(world: &World, rng: &mut SmallRng) -> Result<(), Violation> {
     let timeline = user_actions::timeline(world, 0).await;
     let chosen = timeline.and_then(|timeline| user_actions::choose(world, &timeline, rng));
     let (set, wanted) = chosen.ok_or_else(|| failed("nothing is offered"))?;

@@ -1,7 +1,7 @@
 //! Everything that a world consists of, drawn at random from its seed before it begins.
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::disk::DiskDraw;
 use crate::machine::Upgrade;
@@ -92,13 +92,13 @@ pub struct TuningDraw {
 
 impl TuningDraw {
     /// Draws other settings.
-    pub fn redrawn(rng: &mut StdRng) -> TuningDraw {
+    pub fn redrawn(rng: &mut SmallRng) -> TuningDraw {
         TuningDraw {
-            memtable_bytes: [2_000, 20_000, 400_000][rng.gen_range(0..3)],
-            recovery_image_seconds: rng.gen_range(2..40),
-            tend_seconds: rng.gen_range(4..30),
-            merge_slices: rng.gen_range(3..60),
-            images: [(1000, 200), (100, 20), (20, 2)][rng.gen_range(0..3)],
+            memtable_bytes: [2_000, 20_000, 400_000][rng.random_range(0..3)],
+            recovery_image_seconds: rng.random_range(2..40),
+            tend_seconds: rng.random_range(4..30),
+            merge_slices: rng.random_range(3..60),
+            images: [(1000, 200), (100, 20), (20, 2)][rng.random_range(0..3)],
         }
     }
 }
@@ -170,22 +170,22 @@ pub struct Draw {
 impl Draw {
     /// Draws the world of a seed.
     pub fn of(seed: u64, mode: Mode) -> Draw {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x6865_6164_7761_7465);
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0x6865_6164_7761_7465);
         let rng = &mut rng;
         let wild = mode == Mode::Swarm;
-        let version = ["6.0.5", "6.0.5", "5.0.4", "4.4.2"][rng.gen_range(0..4)];
+        let version = ["6.0.5", "6.0.5", "5.0.4", "4.4.2"][rng.random_range(0..4)];
         let mut draw = Draw {
             seed,
             mode,
-            daemons: [1, 1, 3][rng.gen_range(0..3)],
-            agents: if rng.gen_bool(0.2) { 2 } else { 1 },
-            safety_s: rng.gen_range(40..160),
+            daemons: [1, 1, 3][rng.random_range(0..3)],
+            agents: if rng.random_bool(0.2) { 2 } else { 1 },
+            safety_s: rng.random_range(40..160),
             mongo: MongoDraw {
-                members: [1, 1, 2, 3, 3, 5][rng.gen_range(0..6)],
+                members: [1, 1, 2, 3, 3, 5][rng.random_range(0..6)],
                 version,
-                latency_ms: rng.gen_range(1..15),
-                lag_ms: rng.gen_range(50..2000),
-                batch: rng.gen_range(4..60),
+                latency_ms: rng.random_range(1..15),
+                lag_ms: rng.random_range(50..2000),
+                batch: rng.random_range(4..60),
                 scan_misses: false,
                 skew_s: 0,
             },
@@ -193,44 +193,44 @@ impl Draw {
             workload: WorkloadDraw {
                 most_documents: usize::MAX,
                 busy: 0,
-                documents: rng.gen_range(0..300),
-                collections: rng.gen_range(1..8),
-                rate: rng.gen_range(1..30),
-                text: [20, 200, 3000][rng.gen_range(0..3)],
-                ddl: rng.gen_range(0..12),
-                transactions: rng.gen_range(0..20),
+                documents: rng.random_range(0..300),
+                collections: rng.random_range(1..8),
+                rate: rng.random_range(1..30),
+                text: [20, 200, 3000][rng.random_range(0..3)],
+                ddl: rng.random_range(0..12),
+                transactions: rng.random_range(0..20),
             },
             network: NetworkDraw {
-                delay_ms: rng.gen_range(1..20),
+                delay_ms: rng.random_range(1..20),
                 slow: some(rng, wild, 1..60),
                 lost: some(rng, wild, 1..120),
                 twice: some(rng, wild, 1..100),
             },
             store: StoreDraw {
-                latency_ms: rng.gen_range(1..20),
+                latency_ms: rng.random_range(1..20),
                 slow: some(rng, wild, 1..30),
                 before: some(rng, wild, 1..40),
                 after: some(rng, wild, 1..40),
                 late: 0,
             },
             disk: DiskDraw {
-                flush_ms: rng.gen_range(1..15),
+                flush_ms: rng.random_range(1..15),
                 slow: some(rng, wild, 1..20),
                 eio: some(rng, wild, 1..60),
             },
             schedule: Schedule {
                 put_off: some(rng, wild, 1..80),
-                blocking_ms: rng.gen_range(0..40),
+                blocking_ms: rng.random_range(0..40),
             },
             clock: (0, 0),
-            memtable_bytes: [2_000, 20_000, 400_000][rng.gen_range(0..3)],
-            recovery_image_seconds: rng.gen_range(2..40),
-            snapshot_interval_s: rng.gen_range(60..200),
-            patience_ms: rng.gen_range(1500..20_000),
+            memtable_bytes: [2_000, 20_000, 400_000][rng.random_range(0..3)],
+            recovery_image_seconds: rng.random_range(2..40),
+            snapshot_interval_s: rng.random_range(60..200),
+            patience_ms: rng.random_range(1500..20_000),
             tend_seconds: 60,
             merge_slices: 64,
             short_window: None,
-            deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
+            deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").random_range(0..3)],
             has_copy: false,
             has_target: false,
             has_set_backs: false,
@@ -251,7 +251,7 @@ impl Draw {
                 member: every(rng, wild, 5..60),
                 lag: every(rng, wild, 5..40),
                 truncate: every(rng, wild, 10..60),
-                user: Some(rng.gen_range(4..30)),
+                user: Some(rng.random_range(4..30)),
                 resync: every(rng, wild, 40..200),
                 replace: None,
                 drain: None,
@@ -265,17 +265,17 @@ impl Draw {
                 time_server: None,
             },
         };
-        if wild && rng.gen_bool(0.5) {
-            draw.clock = (rng.gen_range(0..7_200_000), rng.gen_range(0..500));
+        if wild && rng.random_bool(0.5) {
+            draw.clock = (rng.random_range(0..7_200_000), rng.random_range(0..500));
         }
         let several = draw.daemons > 2;
         draw.chaos.replace = every(rng, wild && several, 15..120);
         draw.chaos.drain = every(rng, wild && several, 10..90);
         draw.chaos.remove = every(rng, wild && several, 15..120);
-        draw.tend_seconds = rng.gen_range(4..30);
-        draw.merge_slices = rng.gen_range(3..60);
-        draw.short_window = [None, None, Some(0), Some(1)][rng.gen_range(0..4)];
-        draw.rot = if wild { [0, 0, 1, 4][rng.gen_range(0..4)] } else { 0 };
+        draw.tend_seconds = rng.random_range(4..30);
+        draw.merge_slices = rng.random_range(3..60);
+        draw.short_window = [None, None, Some(0), Some(1)][rng.random_range(0..4)];
+        draw.rot = if wild { [0, 0, 1, 4][rng.random_range(0..4)] } else { 0 };
         draw.cluster = ClusterDraw::of(seed);
         if let Some(cluster) = &draw.cluster {
             // The load is that of one replica set, divided among all. Clusters were tested with this version only.
@@ -288,29 +288,29 @@ impl Draw {
         }
         draw.topology();
         if wild && ROTTEN_DISKS.contains(&(seed % 8)) {
-            draw.chaos.rot_disk = Some(own(seed, "rot disk").gen_range(10..60));
+            draw.chaos.rot_disk = Some(own(seed, "rot disk").random_range(10..60));
         }
         if wild && seed % 5 == FULL_DISKS {
-            draw.chaos.full_disk = Some(own(seed, "full disk").gen_range(10..60));
+            draw.chaos.full_disk = Some(own(seed, "full disk").random_range(10..60));
         }
         if wild && LATE_WRITES.contains(&(seed % 12)) {
-            draw.store.late = own(seed, "late writes").gen_range(20..250);
+            draw.store.late = own(seed, "late writes").random_range(20..250);
         }
         draw.mongo.scan_misses = wild && SCAN_MISSES.contains(&(seed % 31));
         if SLICES.contains(&(seed % 58)) {
             let mut rng = own(seed, "slices");
-            let split_over = if rng.gen_bool(0.4) {
-                rng.gen_range(400..20_000)
+            let split_over = if rng.random_bool(0.4) {
+                rng.random_range(400..20_000)
             } else {
                 u64::MAX
             };
-            draw.slices = Some((rng.gen_range(100..4000), split_over));
+            draw.slices = Some((rng.random_range(100..4000), split_over));
         }
         draw.chaos.panic = every(&mut own(seed, "panic"), wild, 1..12);
         draw.chaos.lost_messages = every(&mut own(seed, "lost messages"), wild, 5..40);
         draw.metrics = METRICS.contains(&(seed % 8));
         if wild && seed % 7 == SETTINGS {
-            draw.chaos.settings = Some(own(seed, "settings").gen_range(4..30));
+            draw.chaos.settings = Some(own(seed, "settings").random_range(4..30));
         }
         draw
     }
@@ -322,8 +322,8 @@ impl Draw {
         }
         let mut rng = own(self.seed, "topology");
         let rng = &mut rng;
-        self.daemons = rng.gen_range(1..=DAEMONS.len());
-        self.agents = rng.gen_range(1..=AGENTS.len());
+        self.daemons = rng.random_range(1..=DAEMONS.len());
+        self.agents = rng.random_range(1..=AGENTS.len());
         // A cluster of two does not survive the loss of a disk.
         let wild = self.mode == Mode::Swarm && self.daemons > 2;
         self.chaos.replace = every(rng, wild, 15..120);
@@ -336,8 +336,8 @@ impl Draw {
         let mut rng = own(self.seed, &format!("upgrade {at}"));
         // The oldest release has no followers, no trash, and no guard against clocks that jump.
         let needs_this_release = self.has_target || self.chaos.trash.is_some() || self.chaos.time_server.is_some();
-        match self.seed % 3 == UPGRADES && !needs_this_release && rng.gen_bool(0.7) {
-            true => Upgrade(rng.gen_range(1..6)),
+        match self.seed % 3 == UPGRADES && !needs_this_release && rng.random_bool(0.7) {
+            true => Upgrade(rng.random_range(1..6)),
             false => Upgrade::default(),
         }
     }
@@ -369,18 +369,18 @@ const SLICES: [u64; 29] = [
 ];
 
 /// A stream of random numbers for one feature of a seed.
-pub(crate) fn own(seed: u64, name: &str) -> StdRng {
+pub(crate) fn own(seed: u64, name: &str) -> SmallRng {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&seed.to_le_bytes()).update(name.as_bytes());
-    StdRng::from_seed(*hasher.finalize().as_bytes())
+    SmallRng::from_seed(*hasher.finalize().as_bytes())
 }
 
-fn some(rng: &mut StdRng, wild: bool, range: std::ops::Range<u32>) -> u32 {
-    let value = rng.gen_range(range);
-    if wild && rng.gen_bool(0.5) { value } else { 0 }
+fn some(rng: &mut SmallRng, wild: bool, range: std::ops::Range<u32>) -> u32 {
+    let value = rng.random_range(range);
+    if wild && rng.random_bool(0.5) { value } else { 0 }
 }
 
-fn every(rng: &mut StdRng, wild: bool, range: std::ops::Range<u64>) -> Option<u64> {
-    let value = rng.gen_range(range);
-    (wild && rng.gen_bool(0.5)).then_some(value)
+fn every(rng: &mut SmallRng, wild: bool, range: std::ops::Range<u64>) -> Option<u64> {
+    let value = rng.random_range(range);
+    (wild && rng.random_bool(0.5)).then_some(value)
 }

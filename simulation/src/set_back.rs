@@ -14,8 +14,8 @@ use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::integrity::AlertEvent;
 use headwater_protocol::retention::GroomRequest;
 use headwater_store::backend::memory::MemoryObjects;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
 
 use crate::drill::newest;
@@ -86,7 +86,7 @@ impl EarlierState {
             return None;
         }
 
-        let moment_s = world.parts.rng("earlier state").gen_range(20..draw.safety_s);
+        let moment_s = world.parts.rng("earlier state").random_range(20..draw.safety_s);
         sleep(Duration::from_secs(moment_s)).await;
         let is_whole = !world.replacing.get() && world.daemons.iter().all(|daemon| !daemon.borrow().is_rotten());
         is_whole.then(|| EarlierState {
@@ -98,7 +98,7 @@ impl EarlierState {
     /// The world must be idle: Raft loses entries if a member forgets them before the others have them.
     pub async fn set_back(self, world: &World) -> Result<(), Violation> {
         let rng = &mut world.parts.rng("set back");
-        let number = rng.gen_range(0..world.daemons.len());
+        let number = rng.random_range(0..world.daemons.len());
         let is_same_node = world.daemons[number].borrow().disks() == self.disks[number];
         if world.daemons.len() >= 3 && is_same_node {
             trace::mark("set back: one daemon");
@@ -221,11 +221,11 @@ fn lists(timeline: Option<Timeline>, wanted: &[SnapshotId]) -> Result<(), Violat
     }
 }
 
-fn set_back_daemons(world: &World, earlier: &Volumes, only: Option<usize>, rng: &mut StdRng) {
+fn set_back_daemons(world: &World, earlier: &Volumes, only: Option<usize>, rng: &mut SmallRng) {
     for (number, daemon) in world.daemons.iter().enumerate() {
         if only.is_none_or(|only| only == number) {
             let mut daemon = daemon.borrow_mut();
-            daemon.kill(rng.r#gen());
+            daemon.kill(rng.random());
             daemon.set_disk(&earlier.disks[number]);
         }
     }
@@ -274,7 +274,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         sleep(Duration::from_secs(2)).await;
     }
     trace::line(&format!("set back: {fault:?}"));
-    let (some_daemon, mut clone) = (rng.gen_range(0..world.daemons.len()), None);
+    let (some_daemon, mut clone) = (rng.random_range(0..world.daemons.len()), None);
     match fault {
         Fault::OneDaemon => set_back_daemons(world, &earlier, Some(some_daemon), &mut rng),
         Fault::AllDaemons => {
@@ -283,7 +283,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         }
         Fault::Store | Fault::StoreInUse => {
             for daemon in world.daemons.iter().filter(|_| fault == Fault::Store) {
-                daemon.borrow_mut().kill(rng.r#gen());
+                daemon.borrow_mut().kill(rng.random());
             }
             parts.oracle.store_was_set_back();
             store.set_contents(&earlier.store).await.map_err(failed)?;
@@ -301,11 +301,11 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         // The others must have brought it up to date, since a majority needs it now.
         sleep(SETTLES).await;
         let other = &world.daemons[if some_daemon == 1 { 2 } else { 1 }];
-        other.borrow_mut().kill(rng.r#gen());
+        other.borrow_mut().kill(rng.random());
     } else {
         pager.until(AlertEvent::Begin, AlertKind::HistoryDiffers.name()).await?;
         let daemon = world.daemons[some_daemon].clone();
-        World::bounce_daemon(daemon, parts.clone(), rng.r#gen(), Duration::from_secs(5)).await;
+        World::bounce_daemon(daemon, parts.clone(), rng.random(), Duration::from_secs(5)).await;
     }
     let meanwhile = work(world).await?;
     let (now, is_disputed) = (newest(&source), !matches!(fault, Fault::OneDaemon | Fault::Clone));

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use headwater_protocol::retention::ScheduleChange;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt};
 
 use crate::chaos::span;
 use crate::names::deployment;
@@ -16,20 +16,20 @@ use crate::user_actions;
 use crate::world::World;
 
 /// Changes some settings.
-pub async fn change(world: &World, rng: &mut StdRng) {
-    match rng.gen_range(0..4) {
+pub async fn change(world: &World, rng: &mut SmallRng) {
+    match rng.random_range(0..4) {
         0 => schedule(world, rng).await,
         1 => agent(world, rng).await,
         _ => daemon(world, rng).await,
     }
 }
 
-async fn schedule(world: &World, rng: &mut StdRng) {
+async fn schedule(world: &World, rng: &mut SmallRng) {
     let Some(name) = deployment() else { return };
-    let at = rng.gen_range(0..world.daemons.len());
+    let at = rng.random_range(0..world.daemons.len());
     let change = ScheduleChange {
-        interval_seconds: Some(rng.gen_range(60..300)),
-        reference: Some(format!("{:02}:{:02}", rng.gen_range(0..24), rng.gen_range(0..60))),
+        interval_seconds: Some(rng.random_range(60..300)),
+        reference: Some(format!("{:02}:{:02}", rng.random_range(0..24), rng.random_range(0..60))),
         ..ScheduleChange::default()
     };
     trace::line(&format!("a user changes the schedule: {change:?}"));
@@ -38,15 +38,15 @@ async fn schedule(world: &World, rng: &mut StdRng) {
     }
 }
 
-async fn agent(world: &World, rng: &mut StdRng) {
-    let agent = world.agents[rng.gen_range(0..world.agents.len())].clone();
+async fn agent(world: &World, rng: &mut SmallRng) {
+    let agent = world.agents[rng.random_range(0..world.agents.len())].clone();
     trace::mark("settings: agent tuned anew");
-    agent.borrow_mut().patience = Duration::from_millis(rng.gen_range(1500..20_000));
+    agent.borrow_mut().patience = Duration::from_millis(rng.random_range(1500..20_000));
     World::bounce_agent(agent, world.parts.clone(), span(rng, 4_000)).await;
 }
 
-async fn daemon(world: &World, rng: &mut StdRng) {
-    let daemon = world.daemons[rng.gen_range(0..world.daemons.len())].clone();
+async fn daemon(world: &World, rng: &mut SmallRng) {
+    let daemon = world.daemons[rng.random_range(0..world.daemons.len())].clone();
     let tuning = TuningDraw::redrawn(rng);
     trace::mark("settings: daemon tuned anew");
     trace::line(&format!("{} is tuned anew: {tuning:?}", daemon.borrow().name()));

@@ -15,8 +15,8 @@ use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::block_id::BlockNaming;
 use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, size_by_listing};
 use parking_lot::{Mutex, MutexGuard};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::costs::{Costs, Meter};
@@ -56,7 +56,7 @@ const LATE_MS: u64 = 20_000;
 const HANG_POLL_MS: u64 = 250;
 
 struct StoreFaults {
-    rng: StdRng,
+    rng: SmallRng,
     draw: StoreDraw,
     outage_until: Option<Instant>,
     full: bool,
@@ -115,7 +115,7 @@ impl Store {
         Store {
             objects: MemoryObjects::new(),
             troubles: Arc::new(Mutex::new(StoreFaults {
-                rng: StdRng::seed_from_u64(seed),
+                rng: SmallRng::seed_from_u64(seed),
                 draw,
                 outage_until: None,
                 full: false,
@@ -282,15 +282,15 @@ impl Store {
     fn fate(&self, writes: bool) -> (u64, u64, WriteOutcome) {
         let mut troubles = self.lock();
         let draw = troubles.draw;
-        let slow = if troubles.rng.gen_range(0..1000) < draw.slow {
+        let slow = if troubles.rng.random_range(0..1000) < draw.slow {
             20
         } else {
             1
         };
-        let first = troubles.rng.gen_range(0..=draw.latency_ms) * slow;
-        let second = troubles.rng.gen_range(0..=draw.latency_ms);
+        let first = troubles.rng.random_range(0..=draw.latency_ms) * slow;
+        let second = troubles.rng.random_range(0..=draw.latency_ms);
         let out = troubles.outage_until.is_some_and(|until| Instant::now() < until);
-        let luck = troubles.rng.gen_range(0..1000);
+        let luck = troubles.rng.random_range(0..1000);
         let fate = if out {
             WriteOutcome::Before("it is out of order")
         } else if writes && troubles.full {
@@ -312,7 +312,7 @@ impl Store {
     fn put_off(&self, key: &str, bytes: &Bytes, is_new: bool, process: u64) {
         trace::mark("store: took effect late");
         let mut troubles = self.lock();
-        let after = troubles.rng.gen_range(1..=LATE_MS);
+        let after = troubles.rng.random_range(1..=LATE_MS);
         troubles.late.push(DelayedWrite {
             due: Instant::now() + Duration::from_millis(after),
             key: key.to_owned(),

@@ -16,8 +16,8 @@ use headwater_protocol::integrity::{CheckRequest, CheckState};
 use headwater_store::objects::Objects;
 use headwater_store::pack::format::{PackIndex, read_end};
 use headwater_store::repository::Repository;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
 use crate::drill::newest;
@@ -233,7 +233,7 @@ async fn images(world: &World, id: &ReplicaSetId) -> Result<(Repository, Vec<Ima
 }
 
 /// Loses one block of the newest image.
-async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Result<(), Violation> {
+async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut SmallRng) -> Result<(), Violation> {
     let (repository, mut images) = images(world, id).await?;
     let image = images.pop().ok_or_else(|| failed("there is no image"))?;
     let head = Head::open(repository.blocks().clone(), image).await.map_err(failed)?;

@@ -16,8 +16,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_host::TargetTransport;
 use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 use crate::obstacles::{Obstacle, OwnObstacles, Service};
@@ -43,12 +43,12 @@ pub struct Link {
     server: SharedServer,
     life: KillSwitch,
     obstacles: OwnObstacles,
-    random: Arc<Mutex<StdRng>>,
+    random: Arc<Mutex<SmallRng>>,
 }
 
 impl Link {
     /// A link that carries nothing once the process is dead.
-    pub fn new(server: SharedServer, life: KillSwitch, obstacles: OwnObstacles, random: StdRng) -> Link {
+    pub fn new(server: SharedServer, life: KillSwitch, obstacles: OwnObstacles, random: SmallRng) -> Link {
         Link {
             server,
             life,
@@ -59,7 +59,7 @@ impl Link {
 
     /// Takes as long as one message, and fails if that is lost.
     async fn travel(&self) -> io::Result<()> {
-        let ms = self.random.lock().gen_range(1..=LATENCY_MS_MAX);
+        let ms = self.random.lock().random_range(1..=LATENCY_MS_MAX);
         sleep(Duration::from_millis(ms)).await;
 
         if let Some(obstacle) = self.obstacles.before(&Service::Target) {
@@ -70,7 +70,7 @@ impl Link {
         }
 
         let server = self.server.lock();
-        let is_lost = self.random.lock().gen_ratio(server.lost_per_thousand, 1000);
+        let is_lost = self.random.lock().random_ratio(server.lost_per_thousand, 1000);
         if is_lost || server.is_down || !self.life.is_alive() {
             trace::mark("target: message lost");
             return Err(io::ErrorKind::ConnectionReset.into());
@@ -81,8 +81,8 @@ impl Link {
     fn answer(&self, db: &str, command: &Document, transaction: Option<u64>) -> Option<Document> {
         let mut server = self.server.lock();
         let mut random = self.random.lock();
-        if random.gen_ratio(server.failed_per_thousand, 1000) {
-            let failure = OUT_OF_THE_BLUE[random.gen_range(0..OUT_OF_THE_BLUE.len())];
+        if random.random_ratio(server.failed_per_thousand, 1000) {
+            let failure = OUT_OF_THE_BLUE[random.random_range(0..OUT_OF_THE_BLUE.len())];
             return Some(server.fail(db, command, transaction, failure));
         }
         server.answer(db, command, transaction)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headwater_host::spawn::Probe;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use crate::optional_actors::until;
@@ -100,7 +100,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     store_drill::protect(world).await?;
 
     for _ in 0..ROUNDS {
-        DOOMED.set(ALL_THE_TIME.map(|file| (file, rng.gen_range(0..4))).into());
+        DOOMED.set(ALL_THE_TIME.map(|file| (file, rng.random_range(0..4))).into());
         until("the panics of tasks", async || DOOMED.with_borrow(BTreeMap::is_empty)).await?;
         sleep(PAUSE).await;
     }

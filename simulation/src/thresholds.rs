@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use headwater_model::limits::thresholds::{Lowered, OF_CONTROL_STATE, OF_PROCESSES};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::trace;
 
@@ -13,11 +13,11 @@ const STREAM: u64 = 0x7468_7265_7368;
 
 /// Lowers the thresholds of this world. Half of them keep their usual value, so that the first paths stay tested too.
 pub fn lower(seed: u64) {
-    let mut rng = StdRng::seed_from_u64(seed ^ STREAM);
+    let mut rng = SmallRng::seed_from_u64(seed ^ STREAM);
     let mut values = BTreeMap::new();
     for threshold in OF_PROCESSES.iter().chain(&OF_CONTROL_STATE) {
-        let factor = [1, 1, 2, 4][rng.gen_range(0..4)];
-        if rng.gen_bool(0.5) {
+        let factor = [1, 1, 2, 4][rng.random_range(0..4)];
+        if rng.random_bool(0.5) {
             values.insert(threshold.name, (threshold.lowest * factor).min(threshold.usual()));
         }
     }

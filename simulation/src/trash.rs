@@ -7,8 +7,8 @@ use std::time::Duration;
 use headwater_protocol::admin::At;
 use headwater_protocol::retention::GroomRequest;
 use headwater_protocol::trash::TrashView;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 use crate::oracle::Violation;
@@ -37,11 +37,11 @@ pub async fn take_all_back(world: &World) {
 
 /// Stops and removes the deployment, takes it back, and starts it again. The backup would never catch up otherwise, so the user
 /// insists on the last two steps.
-pub async fn remove_for_a_while(world: &World, rng: &mut StdRng) {
+pub async fn remove_for_a_while(world: &World, rng: &mut SmallRng) {
     let Some(name) = names::deployment().filter(|_| world.is_protected.get()) else {
         return;
     };
-    let at = rng.gen_range(0..world.daemons.len());
+    let at = rng.random_range(0..world.daemons.len());
     // A deployment without a backup is deleted at once.
     let snapshots = user_actions::timeline(world, at).await.map(|offered| offered.snapshots);
     if !snapshots.iter().flatten().any(|snapshot| snapshot.complete) {
@@ -153,7 +153,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     }
     let mut rng = world.parts.rng("trash");
     for daemon in &world.daemons {
-        daemon.borrow_mut().kill(rng.r#gen());
+        daemon.borrow_mut().kill(rng.random());
         daemon.borrow_mut().boot(&world.parts);
     }
     sleep(SETTLES).await;

@@ -9,8 +9,8 @@ use headwater_protocol::admin::{
     AddDeployment, At, ClusterView, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
 };
 use headwater_protocol::retention::{GroomRequest, HoldsView, ScheduleChange, SnapshotChange};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use serde::de::DeserializeOwned;
 
 use crate::mongo::{Shared, set};
@@ -165,9 +165,9 @@ pub async fn release_hold(world: &World, name: &DeploymentName, number: u64) -> 
 }
 
 /// A random frequent request.
-pub async fn some(world: &World, rng: &mut StdRng) {
-    let at = rng.gen_range(0..world.daemons.len());
-    match rng.gen_range(0..7) {
+pub async fn some(world: &World, rng: &mut SmallRng) {
+    let at = rng.random_range(0..world.daemons.len());
+    match rng.random_range(0..7) {
         0 => {
             snapshot(world, at).await;
         }
@@ -176,14 +176,14 @@ pub async fn some(world: &World, rng: &mut StdRng) {
         3 => {
             trace::mark("user: groom");
             let Some(name) = deployment() else { return };
-            let dry_run = rng.gen_bool(0.2);
+            let dry_run = rng.random_bool(0.2);
             ask(world, at, UserRequest::Groom(name, GroomRequest { dry_run })).await;
         }
         _ => {
             let Some(timeline) = timeline(world, at).await else {
                 return;
             };
-            if world.cluster.is_some() && rng.gen_bool(0.5) {
+            if world.cluster.is_some() && rng.random_bool(0.5) {
                 cluster_restores::some(world, at, &timeline, rng, false).await;
                 return;
             }
@@ -195,21 +195,21 @@ pub async fn some(world: &World, rng: &mut StdRng) {
     }
 }
 
-async fn delete(world: &World, at: usize, rng: &mut StdRng) {
+async fn delete(world: &World, at: usize, rng: &mut SmallRng) {
     let (Some(timeline), Some(name)) = (timeline(world, at).await, deployment()) else {
         return;
     };
     let complete: Vec<_> = timeline.snapshots.iter().filter(|snapshot| snapshot.complete).collect();
     // The last snapshot is not deleted, so that there is always one to restore.
     if complete.len() > 1 {
-        let id = complete[rng.gen_range(0..complete.len())].id.clone();
+        let id = complete[rng.random_range(0..complete.len())].id.clone();
         trace::mark("user: snapshot deleted");
         world.parts.oracle.may_vanish(&id);
         ask(world, at, UserRequest::DeleteSnapshot(name, id)).await;
     }
 }
 
-async fn keep(world: &World, at: usize, rng: &mut StdRng) {
+async fn keep(world: &World, at: usize, rng: &mut SmallRng) {
     let (Some(timeline), Some(name)) = (timeline(world, at).await, deployment()) else {
         return;
     };
@@ -217,28 +217,28 @@ async fn keep(world: &World, at: usize, rng: &mut StdRng) {
         return;
     }
     trace::mark("user: snapshot kept or released");
-    let id = timeline.snapshots[rng.gen_range(0..timeline.snapshots.len())]
+    let id = timeline.snapshots[rng.random_range(0..timeline.snapshots.len())]
         .id
         .clone();
     let change = SnapshotChange {
-        keep: Some(rng.gen_bool(0.5)),
+        keep: Some(rng.random_bool(0.5)),
         expires_ms: None,
     };
     ask(world, at, UserRequest::ChangeSnapshot(name, id, change)).await;
 }
 
 /// A random rare request: a resync, or a stop and a restart.
-pub async fn random_admin_action(world: &World, rng: &mut StdRng) {
+pub async fn random_admin_action(world: &World, rng: &mut SmallRng) {
     let Some(name) = deployment() else { return };
-    let at = rng.gen_range(0..world.daemons.len());
-    if rng.gen_bool(0.5) {
+    let at = rng.random_range(0..world.daemons.len());
+    if rng.random_bool(0.5) {
         trace::mark("user: resync");
         ask(world, at, UserRequest::Resync(name)).await;
     } else {
         trace::mark("user: stop and restart");
         world.was_stopped.set(true);
         ask(world, at, UserRequest::Active(name.clone(), false)).await;
-        tokio::time::sleep(Duration::from_millis(rng.gen_range(100..10_000))).await;
+        tokio::time::sleep(Duration::from_millis(rng.random_range(100..10_000))).await;
         // Repeated until it certainly succeeded: the backup of a stopped deployment would never catch up.
         while !matches!(
             ask(world, at, UserRequest::Active(name.clone(), true)).await,
@@ -250,17 +250,17 @@ pub async fn random_admin_action(world: &World, rng: &mut StdRng) {
 }
 
 /// An offered instant of a replica set: an end of a range, a snapshot, or an entry in between.
-pub fn choose(world: &World, timeline: &Timeline, rng: &mut StdRng) -> Option<(ReplicaSetId, At)> {
+pub fn choose(world: &World, timeline: &Timeline, rng: &mut SmallRng) -> Option<(ReplicaSetId, At)> {
     let complete: Vec<_> = timeline.snapshots.iter().filter(|snapshot| snapshot.complete).collect();
-    if !complete.is_empty() && rng.gen_bool(0.3) {
-        let chosen = complete[rng.gen_range(0..complete.len())];
+    if !complete.is_empty() && rng.random_bool(0.3) {
+        let chosen = complete[rng.random_range(0..complete.len())];
         return Some((chosen.replica_set.clone(), At::Snapshot(chosen.id.clone())));
     }
     let whole: Vec<_> = timeline.ranges.iter().filter(|range| !range.damaged).collect();
     if whole.is_empty() {
         return None;
     }
-    let TimelineRange { replica_set, range, .. } = whole[rng.gen_range(0..whole.len())];
+    let TimelineRange { replica_set, range, .. } = whole[rng.random_range(0..whole.len())];
     let sets = world.parts.sets();
     let (_, source) = sets.iter().find(|(id, _)| id == replica_set)?;
     let source = set::lock(source);
@@ -268,10 +268,10 @@ pub fn choose(world: &World, timeline: &Timeline, rng: &mut StdRng) -> Option<(R
         source.oplog.count_at(range.from.into()),
         source.oplog.count_at(range.to.into()),
     );
-    let count = match rng.gen_range(0..6) {
+    let count = match rng.random_range(0..6) {
         0 => from,
         1 => to,
-        _ => rng.gen_range(from..=to.max(from)),
+        _ => rng.random_range(from..=to.max(from)),
     };
     // An offered range may begin after an entry.
     let time = source.oplog.position(count).ts.max(range.from.into());

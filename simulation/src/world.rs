@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 
 use crate::agent::AgentMachine;
 use crate::disk::Health;
@@ -26,13 +26,13 @@ use crate::trace;
 fn source(draw: &Draw, seed: impl Fn(&str) -> u64) -> (Vec<Shared>, Option<Cluster>) {
     let Some(drawn) = &draw.cluster else {
         let mut mongo = Mongo::new(seed("mongo"), "rs0", Role::Plain, draw.mongo.clone());
-        let mut rng = StdRng::seed_from_u64(seed("before"));
+        let mut rng = SmallRng::seed_from_u64(seed("before"));
         workload::prepare(&mut mongo, &mut rng, &draw.workload);
         return (vec![std::sync::Arc::new(parking_lot::Mutex::new(mongo))], None);
     };
     let cluster = Cluster::new(&seed, drawn, &draw.mongo);
     for (at, shard) in cluster.shards.iter().enumerate() {
-        let mut rng = StdRng::seed_from_u64(seed(&format!("before {at}")));
+        let mut rng = SmallRng::seed_from_u64(seed(&format!("before {at}")));
         workload::prepare(&mut set::lock(shard), &mut rng, &draw.workload);
     }
     let sets = cluster.sets();
@@ -92,7 +92,10 @@ impl World {
         let mut clocks = parts.rng("clocks");
         let mut clock = || {
             let (offset, drift) = draw.clock;
-            Clock::new(clocks.gen_range(-offset..=offset), clocks.gen_range(-drift..=drift))
+            Clock::new(
+                clocks.random_range(-offset..=offset),
+                clocks.random_range(-drift..=drift),
+            )
         };
         let daemons = (0..draw.daemons)
             .map(|at| Rc::new(RefCell::new(Machine::new(at, clock(), draw.tuning(), draw.upgrade(at)))));
@@ -189,7 +192,7 @@ impl World {
             let mut rng = parts.rng(&stream);
             let draw = &parts.draw.workload;
             while faults.get() {
-                let pause = rng.gen_range(1..=2000 / u64::from(draw.rate));
+                let pause = rng.random_range(1..=2000 / u64::from(draw.rate));
                 tokio::time::sleep(Duration::from_millis(pause)).await;
                 workload::step(&mut set::lock(&source), &mut rng, draw);
             }

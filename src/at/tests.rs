@@ -4,10 +4,10 @@ use jiff::tz::TimeZone;
 use super::*;
 
 /// Half past eleven in the morning of a Sunday in Berlin.
-fn now() -> Zoned {
+fn now() -> ZonedDateTime {
     let berlin = TimeZone::get("Europe/Berlin").unwrap();
     let instant: jiff::Timestamp = "2026-11-22T10:33:11.500Z".parse().unwrap();
-    instant.to_zoned(berlin)
+    instant.to_zoned_datetime(berlin)
 }
 
 fn at(instant: &str) -> At {

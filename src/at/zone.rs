@@ -6,7 +6,7 @@
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{Disambiguation, Offset, TimeZone};
-use jiff::{Timestamp, ToSpan, Zoned};
+use jiff::{Timestamp, ToSpan, ZonedDateTime};
 
 /// The parts of an instant, collected word by word.
 #[derive(Default)]
@@ -35,18 +35,18 @@ enum Day {
 }
 
 /// Parses an instant; `None` if the text does not begin with a date or a time.
-pub(super) fn point_in_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, String>> {
+pub(super) fn point_in_time(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     // This program adds ", to its end" to the end of a second. Up to 0.4.0, it printed an instant in two zones with " = " between them.
     let text = text.trim_end_matches(", to its end");
     let text = text.rsplit_once(" = ").map_or(text, |(_, other)| other);
     if let Ok(instant) = text.parse::<Timestamp>() {
         return Some(Ok(instant));
     }
-    if let Ok(instant) = text.parse::<Zoned>() {
+    if let Ok(instant) = text.parse::<ZonedDateTime>() {
         // Without an offset, a time can mean two instants where the clocks were set back.
         let strict = DateTimeParser::new()
             .disambiguation(Disambiguation::Reject)
-            .parse_zoned(text);
+            .parse_zoned_datetime(text);
         return Some(strict.map_or_else(
             |_| unambiguous(instant.datetime(), instant.time_zone()),
             |instant| Ok(instant.timestamp()),
@@ -94,7 +94,7 @@ fn set_once<T>(part: &mut Option<T>, value: T, word: &str) -> Result<bool, Strin
 
 impl Parts {
     /// Parses a word; `false` if it is no part of a date, a time or a zone.
-    fn add_word(&mut self, word: &str, now: &Zoned) -> Result<bool, String> {
+    fn add_word(&mut self, word: &str, now: &ZonedDateTime) -> Result<bool, String> {
         let lower = word.to_lowercase();
         if let Some(day) = day(&lower)? {
             return set_once(&mut self.day, day, word);
@@ -145,7 +145,7 @@ impl Parts {
         }
     }
 
-    fn into_timestamp(self, text: &str, now: &Zoned) -> Result<Timestamp, String> {
+    fn into_timestamp(self, text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
         let zone = self.zone.clone().unwrap_or_else(|| now.time_zone().clone());
         let today = now.with_time_zone(zone.clone()).date();
         let date = self
@@ -351,7 +351,7 @@ const AMBIGUOUS_ABBREVIATIONS: [(&str, &str); 4] = [
     ("MST", "America/Denver or Asia/Kuala_Lumpur"),
 ];
 
-fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
+fn zone(word: &str, now: &ZonedDateTime) -> Result<Option<TimeZone>, String> {
     let upper = word.to_uppercase();
     if let Some((_, hours)) = ABBREVIATIONS.iter().find(|(name, _)| *name == upper) {
         return Ok(Some(TimeZone::fixed(Offset::constant(*hours))));
@@ -404,7 +404,7 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
 
 /// The instant at which clocks showed this. In spring an hour is skipped, in autumn one comes twice.
 fn unambiguous(shown: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
-    let instant = zone.to_ambiguous_zoned(shown);
+    let instant = zone.to_ambiguous_zoned_datetime(shown);
     if let Ok(instant) = instant.clone().unambiguous() {
         return Ok(instant.timestamp());
     }

@@ -39,7 +39,7 @@ fn time(text: &str) -> Result<Timestamp, String> {
     let now = restore_point::now();
     let is_date = !text.contains(':');
     if is_date && let Ok(date) = text.trim().parse::<Date>() {
-        let midnight = date.to_zoned(now.time_zone().clone());
+        let midnight = date.to_zoned_datetime(now.time_zone().clone());
         return midnight.map(|time| time.timestamp()).map_err(|error| error.to_string());
     }
 
@@ -152,7 +152,7 @@ mod tests {
         );
         let midnight = time("2026-01-31")
             .unwrap()
-            .to_zoned(restore_point::now().time_zone().clone());
+            .to_zoned_datetime(restore_point::now().time_zone().clone());
         assert_eq!(midnight.datetime().to_string(), "2026-01-31T00:00:00");
         assert!(time("-400d").unwrap() < time("-30d").unwrap());
         assert!(time("latest").is_err());

@@ -242,7 +242,7 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
     let stop = async {
         tokio::select! {
             () = stop => {}
-            never = node.keys.follow(&node.daemon.api) => match never {},
+            never = node.keys.follow(&node.daemon.api) => never,
         }
     };
 

@@ -11,12 +11,12 @@ use headwater_client::ca_certificates;
 use headwater_client::client::{Access, Client};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_host::Entropy;
 use headwater_host::errln;
+use headwater_host::real::OsEntropy;
 use headwater_model::written;
 use headwater_oidc::Attempt;
 use headwater_protocol::sign_in::{PATH, SignInOffer, SignInRequest, SignedIn};
-use rand::RngCore;
-use rand::rngs::OsRng;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -153,7 +153,7 @@ async fn authorization_url(client: &Client) -> Outcome<String> {
 
 fn random() -> [u8; 32] {
     let mut bytes = [0; 32];
-    OsRng.fill_bytes(&mut bytes);
+    OsEntropy.fill(&mut bytes);
     bytes
 }
 

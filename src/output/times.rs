@@ -39,7 +39,7 @@ pub fn range(first: u32, last: u32, zone: &TimeZone) -> String {
     let zoned = |second: u32| {
         Timestamp::from_second(second.into())
             .unwrap_or_default()
-            .to_zoned(zone.clone())
+            .to_zoned_datetime(zone.clone())
     };
     let first = zoned(first);
     let last = zoned(last);

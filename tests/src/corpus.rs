@@ -8,8 +8,8 @@ use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, RawDocumentBuf, doc};
 use mongodb::Client;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 /// The database with the generated data.
@@ -61,7 +61,7 @@ pub struct Kind {
     collection: &'static str,
     count: u64,
     /// Generates the document of a number.
-    pub make: fn(u64, &mut StdRng) -> bson::Document,
+    pub make: fn(u64, &mut SmallRng) -> bson::Document,
     /// The fields that have an index each.
     pub indexes: &'static [&'static str],
 }
@@ -134,7 +134,7 @@ pub async fn fill(uri: &str, spec: CorpusSpec) -> Result<Made> {
     let mut made = Made::default();
     for (number, (name, count, kind)) in (0..).zip(collections(spec.scale, Shape::Company)) {
         // Each collection has its own random numbers, so that a change to one does not affect the others.
-        let rng = StdRng::seed_from_u64(spec.seed.wrapping_add(number));
+        let rng = SmallRng::seed_from_u64(spec.seed.wrapping_add(number));
         made.bytes += fill_one(&client, &name, &kind, count, rng).await?;
         made.documents += count;
         made.collections += 1;
@@ -142,7 +142,7 @@ pub async fn fill(uri: &str, spec: CorpusSpec) -> Result<Made> {
     Ok(made)
 }
 
-async fn fill_one(client: &Client, name: &str, kind: &Kind, count: u64, mut rng: StdRng) -> Result<u64> {
+async fn fill_one(client: &Client, name: &str, kind: &Kind, count: u64, mut rng: SmallRng) -> Result<u64> {
     let database = client.database(DATABASE);
     let collection = database.collection::<RawDocumentBuf>(name);
     let mut inserts = JoinSet::new();
@@ -190,11 +190,11 @@ const VOCABULARY: [&str; 32] = [
     "south", "under", "over", "quick", "silent", "bright", "narrow", "the", "and",
 ];
 
-fn term(rng: &mut StdRng) -> &'static str {
-    VOCABULARY[rng.gen_range(0..VOCABULARY.len())]
+fn term(rng: &mut SmallRng) -> &'static str {
+    VOCABULARY[rng.random_range(0..VOCABULARY.len())]
 }
 
-fn text(rng: &mut StdRng, count: usize) -> String {
+fn text(rng: &mut SmallRng, count: usize) -> String {
     let mut text = String::with_capacity(count * 8);
     for _ in 0..count {
         text.push_str(term(rng));
@@ -203,12 +203,12 @@ fn text(rng: &mut StdRng, count: usize) -> String {
     text
 }
 
-fn moment(rng: &mut StdRng) -> DateTime {
-    DateTime::from_millis(rng.gen_range(1_700_000_000_000..1_790_000_000_000))
+fn moment(rng: &mut SmallRng) -> DateTime {
+    DateTime::from_millis(rng.random_range(1_700_000_000_000..1_790_000_000_000))
 }
 
 /// The ObjectId of the document of a number.
-pub fn object_id(number: u64, rng: &mut StdRng) -> ObjectId {
+pub fn object_id(number: u64, rng: &mut SmallRng) -> ObjectId {
     // Like an ObjectId of a server: an ascending time, followed by random bytes.
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&(1_700_000_000 + (number / 50) as u32).to_be_bytes());
@@ -217,51 +217,51 @@ pub fn object_id(number: u64, rng: &mut StdRng) -> ObjectId {
 }
 
 /// The customer of a number, which is also the `_id`.
-pub fn customer(number: u64, rng: &mut StdRng) -> bson::Document {
+pub fn customer(number: u64, rng: &mut SmallRng) -> bson::Document {
     doc! {
         "_id": number as i64,
         "name": { "first": term(rng), "last": term(rng) },
         "email": format!("{}.{number}@example.com", term(rng)),
-        "address": { "street": format!("{} {}", term(rng), rng.gen_range(1..200)), "city": term(rng), "zip": rng.gen_range(10_000..99_999) },
+        "address": { "street": format!("{} {}", term(rng), rng.random_range(1..200)), "city": term(rng), "zip": rng.random_range(10_000..99_999) },
         "since": moment(rng),
-        "balance": rng.gen_range(-1000.0..50_000.0),
-        "newsletter": rng.gen_bool(0.4),
+        "balance": rng.random_range(-1000.0..50_000.0),
+        "newsletter": rng.random_bool(0.4),
         "notes": text(rng, 12),
     }
 }
 
-fn order(number: u64, rng: &mut StdRng) -> bson::Document {
-    let lines: Vec<Bson> = (0..rng.gen_range(1..9))
+fn order(number: u64, rng: &mut SmallRng) -> bson::Document {
+    let lines: Vec<Bson> = (0..rng.random_range(1..9))
         .map(|_| {
-            doc! { "article": rng.gen_range(0..60_000), "name": term(rng), "count": rng.gen_range(1..5), "price": rng.gen_range(1.0..500.0) }
+            doc! { "article": rng.random_range(0..60_000), "name": term(rng), "count": rng.random_range(1..5), "price": rng.random_range(1.0..500.0) }
                 .into()
         })
         .collect();
     doc! {
         "_id": object_id(number, rng),
-        "customer": rng.gen_range(0..400_000_i64),
+        "customer": rng.random_range(0..400_000_i64),
         "placed": moment(rng),
-        "state": STATES[rng.gen_range(0..STATES.len())],
+        "state": STATES[rng.random_range(0..STATES.len())],
         "lines": lines,
-        "remark": if rng.gen_bool(0.2) { Bson::String(text(rng, 20)) } else { Bson::Null },
+        "remark": if rng.random_bool(0.2) { Bson::String(text(rng, 20)) } else { Bson::Null },
     }
 }
 
-fn order_under_uuid(number: u64, rng: &mut StdRng) -> bson::Document {
+fn order_under_uuid(number: u64, rng: &mut SmallRng) -> bson::Document {
     let mut order = order(number, rng);
-    order.insert("_id", bson::Uuid::from_bytes(rng.r#gen()));
+    order.insert("_id", bson::Uuid::from_bytes(rng.random()));
     order
 }
 
-fn book(number: u64, rng: &mut StdRng) -> bson::Document {
+fn book(number: u64, rng: &mut SmallRng) -> bson::Document {
     doc! { "_id": object_id(number, rng), "text": text(rng, 1_850_000) }
 }
 
-fn poster(number: u64, rng: &mut StdRng) -> bson::Document {
+fn poster(number: u64, rng: &mut SmallRng) -> bson::Document {
     doc! { "_id": object_id(number, rng), "pixels": pixels(12_000_000, rng) }
 }
 
-fn pixels(count: usize, rng: &mut StdRng) -> Binary {
+fn pixels(count: usize, rng: &mut SmallRng) -> Binary {
     let mut bytes = vec![0; count];
     rng.fill_bytes(&mut bytes);
     Binary {
@@ -270,29 +270,29 @@ fn pixels(count: usize, rng: &mut StdRng) -> Binary {
     }
 }
 
-fn event(number: u64, rng: &mut StdRng) -> bson::Document {
+fn event(number: u64, rng: &mut SmallRng) -> bson::Document {
     doc! {
         "_id": object_id(number, rng),
         "at": moment(rng),
         "kind": term(rng),
-        "user": rng.gen_range(0..400_000),
-        "ms": rng.gen_range(0.0..900.0),
+        "user": rng.random_range(0..400_000),
+        "ms": rng.random_range(0.0..900.0),
         "path": format!("/{}/{}", term(rng), term(rng)),
     }
 }
 
-fn article(number: u64, rng: &mut StdRng) -> bson::Document {
-    let tags: Vec<Bson> = (0..rng.gen_range(0..6)).map(|_| term(rng).into()).collect();
-    let length = rng.gen_range(100..1600);
+fn article(number: u64, rng: &mut SmallRng) -> bson::Document {
+    let tags: Vec<Bson> = (0..rng.random_range(0..6)).map(|_| term(rng).into()).collect();
+    let length = rng.random_range(100..1600);
     doc! { "_id": number as i32, "title": text(rng, 6), "tags": tags, "text": text(rng, length) }
 }
 
-fn picture(number: u64, rng: &mut StdRng) -> bson::Document {
-    let pixels = pixels(rng.gen_range(20_000..300_000), rng);
-    doc! { "_id": format!("{}/{number:06}.jpg", term(rng)), "article": rng.gen_range(0..60_000), "pixels": pixels }
+fn picture(number: u64, rng: &mut SmallRng) -> bson::Document {
+    let pixels = pixels(rng.random_range(20_000..300_000), rng);
+    doc! { "_id": format!("{}/{number:06}.jpg", term(rng)), "article": rng.random_range(0..60_000), "pixels": pixels }
 }
 
-fn setting(number: u64, rng: &mut StdRng) -> bson::Document {
+fn setting(number: u64, rng: &mut SmallRng) -> bson::Document {
     doc! { "_id": format!("{}.{number}", term(rng)), "value": text(rng, 5), "deep": { "a": { "b": { "c": [1, 2, { "d": number as i64 }] } } } }
 }
 
@@ -305,7 +305,7 @@ mod tests {
         let total: f64 = KINDS
             .iter()
             .map(|kind| {
-                let mut rng = StdRng::seed_from_u64(1);
+                let mut rng = SmallRng::seed_from_u64(1);
                 let sample = 50.min(kind.count);
                 let bytes: usize = (0..sample)
                     .map(|n| (kind.make)(n, &mut rng).to_vec().unwrap().len())

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use bson::{Bson, DateTime, Document, RawDocumentBuf, doc};
 use mongodb::error::ErrorKind;
 use mongodb::{Client, Database};
-use rand::Rng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 
 /// Which definitions are generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub fn in_other_text(command: &Document) -> Result<RawDocumentBuf> {
 
 /// Creates so many collections and views with documents and indexes in the databases `odd0` to `odd2`. Definitions that the
 /// server refuses are replaced by others. `round` is part of the names.
-pub async fn define(client: &Client, rng: &mut StdRng, round: usize, count: usize, kinds: Kinds) -> Result<()> {
+pub async fn define(client: &Client, rng: &mut SmallRng, round: usize, count: usize, kinds: Kinds) -> Result<()> {
     let mut refused = 0;
     for n in 0..count {
         let database = client.database(&format!("odd{}", n % 3));
@@ -51,7 +51,7 @@ pub async fn define(client: &Client, rng: &mut StdRng, round: usize, count: usiz
 }
 
 /// Changes some definitions by `collMod`, and drops others.
-pub async fn change(client: &Client, rng: &mut StdRng) -> Result<()> {
+pub async fn change(client: &Client, rng: &mut SmallRng) -> Result<()> {
     let mut changed = 0;
     for n in 0..3 {
         let database = client.database(&format!("odd{n}"));
@@ -70,18 +70,18 @@ pub async fn change(client: &Client, rng: &mut StdRng) -> Result<()> {
                 index.extend(change);
                 doc! { "collMod": name, "index": index }
             };
-            let change = match rng.gen_range(0..12) {
+            let change = match rng.random_range(0..12) {
                 0 => index(doc! { "hidden": true }),
                 1 => index(doc! { "hidden": false }),
                 2 => index(doc! { "prepareUnique": true }),
-                3 => index(doc! { "expireAfterSeconds": rng.gen_range(1..i32::MAX) }),
+                3 => index(doc! { "expireAfterSeconds": rng.random_range(1..i32::MAX) }),
                 4 => index(doc! { "forceNonUnique": true }),
                 5 => doc! { "collMod": name, "validator": filter(rng), "validationLevel": "off" },
                 6 => doc! { "collMod": name, "validator": {} },
                 7 => doc! { "collMod": name, "validationAction": "warn" },
                 8 => doc! { "collMod": name, "expireAfterSeconds": "off" },
                 9 => doc! { "collMod": name, "changeStreamPreAndPostImages": { "enabled": true } },
-                10 => doc! { "collMod": name, "cappedSize": rng.gen_range(1..100_000) },
+                10 => doc! { "collMod": name, "cappedSize": rng.random_range(1..100_000) },
                 _ => doc! { "dropIndexes": name, "index": "i1" },
             };
             changed += usize::from(refusal(&database, &change).await?.is_none());
@@ -92,10 +92,10 @@ pub async fn change(client: &Client, rng: &mut StdRng) -> Result<()> {
 }
 
 /// Creates a collection or view, or returns why another definition is needed.
-async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds) -> Result<Option<String>> {
+async fn create(database: &Database, rng: &mut SmallRng, name: &str, kinds: Kinds) -> Result<Option<String>> {
     let all = kinds == Kinds::All;
     let mut create = doc! { "create": name };
-    let kind = rng.gen_range(0..if all { 10 } else { 7 });
+    let kind = rng.random_range(0..if all { 10 } else { 7 });
     match kind {
         0 => {
             let mut others = database.list_collection_names().await?;
@@ -103,10 +103,12 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
             let on = others.choose(rng).cloned().unwrap_or_else(|| "nothing".to_owned());
             create.extend(doc! { "viewOn": on, "pipeline": [{ "$match": filter(rng) }, { "$addFields": { "x": { "$literal": value(rng) } } }] });
         }
-        1 | 2 => create.extend(doc! { "capped": true, "size": rng.gen_range(1..50_000), "max": rng.gen_range(1..60) }),
+        1 | 2 => {
+            create.extend(doc! { "capped": true, "size": rng.random_range(1..50_000), "max": rng.random_range(1..60) })
+        }
         7 => {
             let clustered = doc! { "key": { "_id": 1 }, "unique": true, "name": *["by key", "~~~id", "cl"].choose(rng).unwrap_or(&"cl") };
-            create.extend(doc! { "clusteredIndex": clustered, "expireAfterSeconds": rng.gen_range(i64::from(i32::MAX) / 2..i64::from(i32::MAX)) });
+            create.extend(doc! { "clusteredIndex": clustered, "expireAfterSeconds": rng.random_range(i64::from(i32::MAX) / 2..i64::from(i32::MAX)) });
         }
         8 => {
             let granularity = *["seconds", "minutes", "hours"].choose(rng).unwrap_or(&"hours");
@@ -117,23 +119,23 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
         }
         _ => {}
     }
-    if kind != 8 && rng.gen_bool(0.4) {
+    if kind != 8 && rng.random_bool(0.4) {
         create.insert("collation", collation(rng));
     }
-    if !matches!(kind, 0 | 8) && rng.gen_bool(0.4) {
+    if !matches!(kind, 0 | 8) && rng.random_bool(0.4) {
         create.insert("validator", filter(rng));
         create.insert(
             "validationLevel",
             *["off", "strict", "moderate"].choose(rng).unwrap_or(&"off"),
         );
         // Mongorestore's inserts do not bypass validation.
-        let action = if all && rng.gen_bool(0.5) { "error" } else { "warn" };
+        let action = if all && rng.random_bool(0.5) { "error" } else { "warn" };
         create.insert("validationAction", action);
     }
-    if all && matches!(kind, 3 | 4) && rng.gen_bool(0.3) {
+    if all && matches!(kind, 3 | 4) && rng.random_bool(0.3) {
         create.insert("changeStreamPreAndPostImages", doc! { "enabled": true });
     }
-    if all && matches!(kind, 5 | 6) && rng.gen_bool(0.3) {
+    if all && matches!(kind, 5 | 6) && rng.random_bool(0.3) {
         let engine = doc! { "wiredTiger": { "configString": "block_compressor=zlib" } };
         create.insert("storageEngine", engine);
     }
@@ -144,7 +146,7 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
     if kind == 0 || refused.is_some() {
         return Ok(refused);
     }
-    let mut documents: Vec<Document> = (0..rng.gen_range(0..40)).map(|n| document(rng, n, kind)).collect();
+    let mut documents: Vec<Document> = (0..rng.random_range(0..40)).map(|n| document(rng, n, kind)).collect();
     if !all && create.contains_key("capped") {
         // Mongorestore inserts these before all others, but a capped collection has an order.
         documents.retain(|document| !has_inner_timestamp(document));
@@ -157,7 +159,7 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
             eprintln!("no documents: {why}");
         }
     }
-    for n in 0..rng.gen_range(0..5) {
+    for n in 0..rng.random_range(0..5) {
         let index = index(rng, n, kind == 8);
         if all || !is_beyond_dumps(&index) {
             // Some indexes conflict with others, or with the documents.
@@ -194,7 +196,7 @@ async fn refusal(database: &Database, command: &Document) -> Result<Option<Strin
     }
 }
 
-fn name(rng: &mut StdRng) -> String {
+fn name(rng: &mut SmallRng) -> String {
     let names = [
         "plain",
         "mit Lücke",
@@ -208,35 +210,35 @@ fn name(rng: &mut StdRng) -> String {
         "x_",
     ];
     let name = names.choose(rng).copied().unwrap_or("plain");
-    if rng.gen_bool(0.1) {
+    if rng.random_bool(0.1) {
         name.repeat(150 / name.len())
     } else {
         name.to_owned()
     }
 }
 
-fn collation(rng: &mut StdRng) -> Document {
+fn collation(rng: &mut SmallRng) -> Document {
     let locale = *["en", "de", "fr_CA", "sv", "zh", "simple"].choose(rng).unwrap_or(&"en");
     match locale {
         "simple" => doc! { "locale": locale },
-        _ => doc! { "locale": locale, "strength": rng.gen_range(1..4), "numericOrdering": rng.gen_bool(0.5) },
+        _ => doc! { "locale": locale, "strength": rng.random_range(1..4), "numericOrdering": rng.random_bool(0.5) },
     }
 }
 
 /// A value for a definition, such as one that looks like extended JSON, or text of old drivers.
-fn value(rng: &mut StdRng) -> Bson {
-    match rng.gen_range(0..14) {
+fn value(rng: &mut SmallRng) -> Bson {
+    match rng.random_range(0..14) {
         0 => Bson::Document(doc! { "$date": "2020-01-01" }),
         1 => Bson::Document(doc! { "$numberLong": "5" }),
         2 => Bson::Document(doc! { "$oid": "507f1f77bcf86cd799439011" }),
         3 => Bson::String("M~~~nchen".to_owned()),
-        4 => Bson::DateTime(DateTime::from_millis(rng.gen_range(-1_000_000..1_000_000))),
-        5 => Bson::Int64(rng.gen_range(-9..9)),
-        6 => Bson::Double(rng.gen_range(-9.0..9.0)),
+        4 => Bson::DateTime(DateTime::from_millis(rng.random_range(-1_000_000..1_000_000))),
+        5 => Bson::Int64(rng.random_range(-9..9)),
+        6 => Bson::Double(rng.random_range(-9.0..9.0)),
         7 => Bson::MinKey,
         8 => Bson::Null,
         9 => Bson::Array(vec![Bson::Int32(1), Bson::String("zwei".to_owned())]),
-        10 => Bson::Boolean(rng.gen_bool(0.5)),
+        10 => Bson::Boolean(rng.random_bool(0.5)),
         11 => Bson::Timestamp(bson::Timestamp { time: 0, increment: 0 }),
         12 => Bson::Binary(bson::Binary {
             subtype: bson::spec::BinarySubtype::UserDefined(0xF7),
@@ -246,9 +248,9 @@ fn value(rng: &mut StdRng) -> Bson {
     }
 }
 
-fn filter(rng: &mut StdRng) -> Document {
+fn filter(rng: &mut SmallRng) -> Document {
     let field = *["a", "b.c", "n~~~me", "größe", "t"].choose(rng).unwrap_or(&"a");
-    match rng.gen_range(0..5) {
+    match rng.random_range(0..5) {
         0 => doc! { field: { "$gt": value(rng) } },
         1 => doc! { field: { "$ne": value(rng) } },
         2 => doc! { "$or": [{ field: value(rng) }, { "a": { "$exists": true } }] },
@@ -259,9 +261,9 @@ fn filter(rng: &mut StdRng) -> Document {
     }
 }
 
-fn index(rng: &mut StdRng, n: usize, is_series: bool) -> Document {
+fn index(rng: &mut SmallRng, n: usize, is_series: bool) -> Document {
     let meta = if is_series { "m" } else { "a" };
-    let key = match rng.gen_range(0..9) {
+    let key = match rng.random_range(0..9) {
         0 => doc! { meta: "hashed" },
         1 => doc! { "text": "text" },
         2 => doc! { "place": "2dsphere" },
@@ -286,20 +288,20 @@ fn index(rng: &mut StdRng, n: usize, is_series: bool) -> Document {
         doc! { "bits": 12, "min": -10, "max": 10 },
     ];
     for option in options {
-        if rng.gen_bool(0.15) {
+        if rng.random_bool(0.15) {
             index.extend(option);
         }
     }
     index
 }
 
-fn document(rng: &mut StdRng, n: i32, kind: i32) -> Document {
+fn document(rng: &mut SmallRng, n: i32, kind: i32) -> Document {
     if kind == 8 {
         return doc! { "t": DateTime::from_millis(i64::from(n) * 1_000_000), "m": { "s": n % 3 }, "a": n };
     }
     let mut document =
         doc! { "_id": n, "a": n % 50, "text": format!("Wort {n}"), "place": [n % 9, n % 7], "größe": value(rng) };
-    if rng.gen_bool(0.5) {
+    if rng.random_bool(0.5) {
         document.insert("b", doc! { "c": value(rng) });
     }
     document

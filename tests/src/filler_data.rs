@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::Result;
 use bson::{Binary, Document, doc, spec::BinarySubtype};
 use mongodb::{Client, Collection};
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
 /// The database with the bulk data.
@@ -17,7 +17,7 @@ pub const DATABASE: &str = "ballast";
 pub const COLLECTIONS: u64 = 4;
 
 /// Bytes that do not compress.
-pub fn noise(rng: &mut StdRng, len: usize) -> Binary {
+pub fn noise(rng: &mut SmallRng, len: usize) -> Binary {
     let mut bytes = vec![0; len];
     rng.fill_bytes(&mut bytes);
     Binary {
@@ -32,7 +32,7 @@ fn collection(client: &Client, number: u64) -> Collection<Document> {
 
 /// Writes `documents` of about `bytes` each, spread over the collections.
 pub async fn fill(client: &Client, documents: u64, bytes: usize) -> Result<()> {
-    let mut rng = StdRng::seed_from_u64(documents);
+    let mut rng = SmallRng::seed_from_u64(documents);
     for number in 0..COLLECTIONS {
         let collection = collection(client, number);
         let mut batch = Vec::new();
@@ -85,20 +85,20 @@ impl Churn {
 }
 
 async fn write(client: Client, seed: u64, pause: Duration, stop: Arc<AtomicBool>, written: Arc<AtomicU64>) {
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = SmallRng::seed_from_u64(seed);
     while !stop.load(Ordering::Relaxed) {
-        let collection = collection(&client, rng.gen_range(0..COLLECTIONS));
-        let id = doc! { "_id": rng.gen_range(0..2000_i64) };
-        let bytes = rng.gen_range(500..30_000);
+        let collection = collection(&client, rng.random_range(0..COLLECTIONS));
+        let id = doc! { "_id": rng.random_range(0..2000_i64) };
+        let bytes = rng.random_range(500..30_000);
         let part = noise(&mut rng, bytes);
-        let outcome = match rng.gen_range(0..10) {
+        let outcome = match rng.random_range(0..10) {
             0 => collection.delete_one(id).await.map(drop),
             1..3 => {
-                let new = doc! { "n": rng.gen_range(0..100), "noise": part };
+                let new = doc! { "n": rng.random_range(0..100), "noise": part };
                 collection.replace_one(id, new).upsert(true).await.map(drop)
             }
             _ => {
-                let change = doc! { "$set": { format!("part{}", rng.gen_range(0..3)): part }, "$inc": { "n": 1 } };
+                let change = doc! { "$set": { format!("part{}", rng.random_range(0..3)): part }, "$inc": { "n": 1 } };
                 collection.update_one(id, change).await.map(drop)
             }
         };

@@ -72,3 +72,6 @@ pub use slow_link::SlowLink;
 pub use three_daemons::ThreeDaemons;
 pub use webhook::Hook;
 pub use workload::{Workload, WorkloadSpec};
+
+// Only its features are wanted: see `Cargo.toml`.
+use regex_syntax as _;

@@ -1,6 +1,5 @@
 //! The processor time, memory and space that a measured step takes.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ pub fn stored_bytes(folder: &Path) -> u64 {
 }
 
 /// Keeps the greatest size of a folder in `peak`, until the future is dropped.
-pub async fn watch_peak(folder: &Path, peak: &mut u64) -> Infallible {
+pub async fn watch_peak(folder: &Path, peak: &mut u64) -> ! {
     loop {
         *peak = stored_bytes(folder).max(*peak);
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_model::Ts;
 use mongodb::Client;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use serde_json::Value;
 
 use crate::contents::{self, Contents, Scope};
@@ -126,7 +126,7 @@ pub async fn instants_come_back(
     env: &TestEnvironment,
     headwater: &Headwater,
     source: &ReplicaSet,
-    random: &mut StdRng,
+    random: &mut SmallRng,
     count: usize,
 ) -> Result<()> {
     let points_in_time = points_in_time(headwater, source, random, count, 200).await?;
@@ -162,7 +162,7 @@ pub async fn equals_past(env: &TestEnvironment, source: &ReplicaSet, instant: Ts
 pub async fn points_in_time(
     headwater: &Headwater,
     source: &ReplicaSet,
-    random: &mut StdRng,
+    random: &mut SmallRng,
     count: usize,
     more_than: usize,
 ) -> Result<Vec<Ts>> {
@@ -187,7 +187,7 @@ pub async fn points_in_time(
         all.push(Ts::from(entries.deserialize_current()?.get_timestamp("ts")?));
     }
     ensure!(all.len() > more_than, "only {} entries to choose from", all.len());
-    let mut chosen: Vec<_> = (0..count).map(|_| all[random.gen_range(0..all.len())]).collect();
+    let mut chosen: Vec<_> = (0..count).map(|_| all[random.random_range(0..all.len())]).collect();
     chosen.sort();
     Ok(chosen)
 }

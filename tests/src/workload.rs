@@ -21,9 +21,9 @@ use bson::doc;
 use mongodb::error::ErrorKind;
 use mongodb::{Client, Database};
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -126,7 +126,7 @@ impl Workload {
     pub async fn start_at(uri: &str, spec: WorkloadSpec) -> Result<Workload> {
         let client = Client::with_uri_str(uri).await?;
         let server = ServerVersion::of(&client).await?;
-        let mut rng = StdRng::seed_from_u64(spec.seed);
+        let mut rng = SmallRng::seed_from_u64(spec.seed);
         crud::fill(&client, &mut rng)
             .await
             .context("cannot write the first documents")?;
@@ -139,7 +139,7 @@ impl Workload {
             // Each writer has its own connections, so that none waits for another's.
             let writer = Writer {
                 client: Client::with_uri_str(uri).await?,
-                rng: StdRng::seed_from_u64(rng.r#gen()),
+                rng: SmallRng::seed_from_u64(rng.random()),
                 spec: spec.clone(),
                 server,
                 is_first: number == 0,
@@ -203,7 +203,7 @@ impl ServerVersion {
 
 struct Writer {
     client: Client,
-    rng: StdRng,
+    rng: SmallRng,
     spec: WorkloadSpec,
     server: ServerVersion,
     /// Only the first writer uses capped collections: with several, the order on the primary may differ from that in its
@@ -265,7 +265,7 @@ impl Writer {
     }
 
     fn chance(&mut self, probability: f64) -> bool {
-        self.rng.gen_bool(probability)
+        self.rng.random_bool(probability)
     }
 }
 

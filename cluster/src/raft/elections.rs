@@ -7,6 +7,8 @@
 //! So no member stands while another voter is storing a vote, hears a leader, or awaits its successor. A follower stands once when its leader falls silent, and after that
 //! only if a majority answers it.
 
+#![expect(clippy::result_large_err, reason = "the error is openraft's, and ends the timer")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

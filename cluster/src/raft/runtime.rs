@@ -14,7 +14,7 @@ use std::time::Duration;
 use headwater_host::{DetachedTask, Entropy, Exit, ExitReason, Host, Spawn, Task, TaskEnded, spawn};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::AsyncOneshotSendExt;
-use rand::RngCore;
+use rand_of_openraft::RngCore;
 use tokio::sync::oneshot;
 
 use super::activity::FLUSH_PATIENCE;
@@ -105,7 +105,7 @@ impl RngCore for HostRng {
         }
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand::Error> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_of_openraft::Error> {
         self.fill_bytes(bytes);
         Ok(())
     }

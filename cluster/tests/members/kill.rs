@@ -30,7 +30,7 @@ async fn member(folder: &Path) -> Control {
 async fn a_process_that_submits_until_it_is_killed() {
     let Some(folder) = std::env::var_os(FOLDER) else { return };
     let control = member(Path::new(&folder)).await;
-    for n in control.state().keys.len() as u64.. {
+    for n in control.state().keys.len() as u64..u64::MAX {
         control.submit(add_key(n)).await.unwrap();
         println!("\n{ACKNOWLEDGED}{n}");
     }

@@ -9,9 +9,9 @@ use futures::future::join_all;
 use headwater_cluster::{Command, Control, NodeId, Settings, codec};
 use headwater_host::memory::{MemoryDisk, MemoryNetwork};
 use headwater_model::Level;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use crate::process::{DelayedKv, Member, add_key, start_on};
@@ -33,7 +33,7 @@ struct Machine {
 struct Cluster {
     /// Describes the case, for failures.
     case: String,
-    rng: StdRng,
+    rng: SmallRng,
     network: MemoryNetwork,
     machines: BTreeMap<NodeId, Machine>,
     keys: u64,
@@ -42,8 +42,8 @@ struct Cluster {
 impl Cluster {
     /// Three or five members. Their disks are all equally slow, or each has its own speed.
     async fn drawn(seed: u64) -> Cluster {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let size = if rng.gen_bool(0.25) { 5 } else { 3 };
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let size = if rng.random_bool(0.25) { 5 } else { 3 };
         let mut flushes_ms: Vec<u64> = (0..size).map(|_| *FLUSHES_MS.choose(&mut rng).unwrap()).collect();
         if let Some(common) = FLUSHES_MS.get(seed as usize) {
             flushes_ms.fill(*common);
@@ -60,7 +60,7 @@ impl Cluster {
         };
         let mut cluster = Cluster {
             case: format!("seed {seed}, flushes of {flushes_ms:?} ms"),
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             network: MemoryNetwork::new(),
             machines: (1..).map(NodeId).zip(flushes_ms.iter().map(machine)).collect(),
             keys: 0,
@@ -99,7 +99,7 @@ impl Cluster {
             kv: machine.disk.open(),
             flush_ms: machine.flush_ms.clone(),
         });
-        let member = start_on(kv, id, settings, self.rng.r#gen()).await.unwrap();
+        let member = start_on(kv, id, settings, self.rng.random()).await.unwrap();
         self.network.join(id.0, member.control.server());
         machine.member = Some(member);
     }
@@ -107,7 +107,7 @@ impl Cluster {
     fn kill(&mut self, id: NodeId) {
         self.network.leave(id.0);
         let machine = self.machines.get_mut(&id).unwrap();
-        machine.member.take().unwrap().kill(&machine.disk, self.rng.r#gen());
+        machine.member.take().unwrap().kill(&machine.disk, self.rng.random());
     }
 
     fn control(&self, id: NodeId) -> &Control {
@@ -182,7 +182,7 @@ async fn lose_leaders(seed: u64) {
 
     for is_port_closed in [true, false] {
         // The leader dies at any step of a command, so the logs of the others may differ.
-        let lifetime = Duration::from_millis(cluster.rng.gen_range(0..8000));
+        let lifetime = Duration::from_millis(cluster.rng.random_range(0..8000));
         let repeated = cluster.control(leader).submit(add_key(0));
         let _ = tokio::time::timeout(lifetime, repeated).await;
 
@@ -240,7 +240,7 @@ async fn a_busy_leader_hands_over_to_the_slow_member_that_it_names() {
         let leader = cluster.control(NodeId(1));
 
         let work = async {
-            for key in 0.. {
+            for key in 0..u64::MAX {
                 let _ = leader.submit(add_key(key)).await;
                 sleep(Duration::from_millis(200)).await;
             }

@@ -8,8 +8,8 @@ use headwater_cluster::retention::Retention;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, NodeId, RejectionKind, RestoreState, State, apply};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::checkpoint_samples;
 use crate::every_kind::{NAMES, every_kind};
@@ -24,7 +24,7 @@ fn there_is_a_sample_of_every_kind() {
 #[test]
 fn carried_out_twice_is_carried_out_once_and_a_refusal_changes_nothing() {
     for seed in 0..300 {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(seed);
         let mut state = if seed % 2 == 0 {
             State::default()
         } else {
@@ -176,46 +176,46 @@ fn hold(before: &State, after: &State, seed: u64) {
     }
 }
 
-pub fn any(rng: &mut StdRng) -> Command {
-    let name = DeploymentName::new(["shop", "blog"][rng.gen_range(0..2)]).unwrap();
-    let set = ReplicaSetId::new(name.clone(), ["rs0", "rs1"][rng.gen_range(0..2)]).unwrap();
-    let (incarnation, epoch) = (Incarnation(rng.gen_range(1..4)), Epoch(rng.gen_range(1..6)));
-    let id = snapshot(["a", "b", "daily-1"][rng.gen_range(0..3)]);
-    let seconds = rng.gen_range(50..300);
+pub fn any(rng: &mut SmallRng) -> Command {
+    let name = DeploymentName::new(["shop", "blog"][rng.random_range(0..2)]).unwrap();
+    let set = ReplicaSetId::new(name.clone(), ["rs0", "rs1"][rng.random_range(0..2)]).unwrap();
+    let (incarnation, epoch) = (Incarnation(rng.random_range(1..4)), Epoch(rng.random_range(1..6)));
+    let id = snapshot(["a", "b", "daily-1"][rng.random_range(0..3)]);
+    let seconds = rng.random_range(50..300);
     let mut image = image(seconds);
     image.incarnation = incarnation;
-    match rng.gen_range(0..33) {
+    match rng.random_range(0..33) {
         24..=29 => any_of_life(rng, name, set, epoch, incarnation),
         30 => any_of_integrity(rng),
         31 => any_of_alerts(rng),
         32 => Command::RewrapKey {
             name,
-            key: samples::wrapped(rng.gen_range(1..4)),
+            key: samples::wrapped(rng.random_range(1..4)),
         },
-        20 => samples::add_node(rng.gen_range(1..4)),
-        21 => samples::start_node(rng.gen_range(1..4)),
-        22 => samples::grant(["a", "b"][rng.gen_range(0..2)], rng.gen_range(0..4)),
+        20 => samples::add_node(rng.random_range(1..4)),
+        21 => samples::start_node(rng.random_range(1..4)),
+        22 => samples::grant(["a", "b"][rng.random_range(0..2)], rng.random_range(0..4)),
         23 => any_of_nodes(rng),
         0 => Command::AddDeployment {
             name,
             uri: "mongodb://a".to_owned(),
-            snapshot_interval_s: rng.gen_range(59..62),
+            snapshot_interval_s: rng.random_range(59..62),
             created_ms: 1,
-            key: rng.gen_bool(0.5).then(|| samples::wrapped(1)),
+            key: rng.random_bool(0.5).then(|| samples::wrapped(1)),
             directory: None,
             filter: None,
         },
         // Rarely, because little is left to test after a removal.
-        1 if rng.gen_bool(0.1) => Command::RemoveDeployment { name },
+        1 if rng.random_bool(0.1) => Command::RemoveDeployment { name },
         1 | 2 => Command::SetDeploymentActive {
             name,
-            active: rng.gen_bool(0.8),
+            active: rng.random_bool(0.8),
         },
-        3 if rng.gen_bool(0.3) => Command::SetSource {
+        3 if rng.random_bool(0.3) => Command::SetSource {
             name,
-            uri: ["mongodb://a", "mongodb://b"][rng.gen_range(0..2)].to_owned(),
+            uri: ["mongodb://a", "mongodb://b"][rng.random_range(0..2)].to_owned(),
             stored_as: BTreeMap::new(),
-            ending: if rng.gen_bool(0.3) {
+            ending: if rng.random_bool(0.3) {
                 [(set, incarnation)].into()
             } else {
                 BTreeMap::new()
@@ -223,19 +223,19 @@ pub fn any(rng: &mut StdRng) -> Command {
         },
         3 => Command::SetSnapshotInterval {
             name,
-            seconds: rng.gen_range(59..62),
+            seconds: rng.random_range(59..62),
         },
         4 => Command::RegisterReplicaSet {
             set,
-            node: NodeId(rng.gen_range(1..4)),
+            node: NodeId(rng.random_range(1..4)),
             source_version: "6.0.5".to_owned(),
         },
         5 => Command::Assign {
             set,
-            node: NodeId(rng.gen_range(1..4)),
+            node: NodeId(rng.random_range(1..4)),
             expected: epoch,
         },
-        6 if rng.gen_bool(0.2) => Command::StartIncarnation {
+        6 if rng.random_bool(0.2) => Command::StartIncarnation {
             set,
             expected: incarnation,
         },
@@ -243,7 +243,7 @@ pub fn any(rng: &mut StdRng) -> Command {
             set,
             incarnation,
             epoch,
-            phase: Phase::ALL[rng.gen_range(0..7)],
+            phase: Phase::ALL[rng.random_range(0..7)],
         },
         9 => Command::SetSyncStop {
             set,
@@ -260,7 +260,7 @@ pub fn any(rng: &mut StdRng) -> Command {
         12 => Command::SetProblem {
             set,
             incarnation,
-            problem: rng.gen_bool(0.5).then(|| "full".to_owned()),
+            problem: rng.random_bool(0.5).then(|| "full".to_owned()),
         },
         13 => Command::RequestSnapshot {
             set,
@@ -280,11 +280,11 @@ pub fn any(rng: &mut StdRng) -> Command {
         15 => Command::DropSnapshot { set, id },
         16 => Command::ScheduleSnapshot {
             set,
-            next_ms: rng.gen_bool(0.5).then_some(5),
+            next_ms: rng.random_bool(0.5).then_some(5),
         },
         17 => Command::CreateRestore {
-            token: rng.gen_range(0..50),
-            uses: if rng.gen_bool(0.5) {
+            token: rng.random_range(0..50),
+            uses: if rng.random_bool(0.5) {
                 BTreeMap::from([(
                     set.clone(),
                     PinnedImage {
@@ -299,22 +299,22 @@ pub fn any(rng: &mut StdRng) -> Command {
             request_json: "{}".to_owned(),
             created_ms: 1,
         },
-        18 if rng.gen_bool(0.2) => Command::CancelRestore {
-            id: rng.gen_range(0..5),
+        18 if rng.random_bool(0.2) => Command::CancelRestore {
+            id: rng.random_range(0..5),
             ended_ms: None,
         },
-        18 if rng.gen_bool(0.2) => Command::ResumeRestore {
-            id: rng.gen_range(0..5),
+        18 if rng.random_bool(0.2) => Command::ResumeRestore {
+            id: rng.random_range(0..5),
             uses: BTreeMap::new(),
         },
         18 => Command::UpdateRestore {
-            id: rng.gen_range(0..5),
+            id: rng.random_range(0..5),
             epoch,
             progress: any_progress(rng),
         },
         _ => {
-            if rng.gen_bool(0.5) {
-                samples::add_key(["ab", "cd"][rng.gen_range(0..2)])
+            if rng.random_bool(0.5) {
+                samples::add_key(["ab", "cd"][rng.random_range(0..2)])
             } else {
                 Command::RemoveKey { id: "ab".to_owned() }
             }
@@ -322,13 +322,13 @@ pub fn any(rng: &mut StdRng) -> Command {
     }
 }
 
-fn any_of_integrity(rng: &mut StdRng) -> Command {
-    let object = ["p", "q"][rng.gen_range(0..2)];
-    match rng.gen_range(0..4) {
-        0 => samples::ask_check(rng.gen_range(0..20)),
+fn any_of_integrity(rng: &mut SmallRng) -> Command {
+    let object = ["p", "q"][rng.random_range(0..2)];
+    match rng.random_range(0..4) {
+        0 => samples::ask_check(rng.random_range(0..20)),
         1 => samples::update_check(
-            rng.gen_range(0..9),
-            [CheckState::Running, CheckState::Finished][rng.gen_range(0..2)],
+            rng.random_range(0..9),
+            [CheckState::Running, CheckState::Finished][rng.random_range(0..2)],
         ),
         2 => samples::report_damage(object),
         _ => Command::ClearDamage {
@@ -339,53 +339,53 @@ fn any_of_integrity(rng: &mut StdRng) -> Command {
     }
 }
 
-fn any_of_alerts(rng: &mut StdRng) -> Command {
-    let id = ["a", "b"][rng.gen_range(0..2)];
-    match rng.gen_range(0..3) {
+fn any_of_alerts(rng: &mut SmallRng) -> Command {
+    let id = ["a", "b"][rng.random_range(0..2)];
+    match rng.random_range(0..3) {
         0 => samples::begin_alert(id),
         1 => Command::EndAlert {
             id: id.to_owned(),
-            ended_ms: rng.gen_range(0..9),
+            ended_ms: rng.random_range(0..9),
         },
         _ => Command::AlertDelivered {
             id: id.to_owned(),
             begun_ms: 1_795_343_100_000,
-            end: rng.gen_bool(0.5),
-            failure: rng.gen_bool(0.5).then(|| "it answered 500".to_owned()),
+            end: rng.random_bool(0.5),
+            failure: rng.random_bool(0.5).then(|| "it answered 500".to_owned()),
         },
     }
 }
 
 fn any_of_life(
-    rng: &mut StdRng,
+    rng: &mut SmallRng,
     name: DeploymentName,
     set: ReplicaSetId,
     epoch: Epoch,
     incarnation: Incarnation,
 ) -> Command {
-    let id = snapshot(["a", "b", "daily-1"][rng.gen_range(0..3)]);
-    let now_ms = [0, 250_000, samples::LATER_MS][rng.gen_range(0..3)];
-    let packs = vec![["p1", "p2", ""][rng.gen_range(0..3)].to_owned()];
-    match rng.gen_range(0..9) {
+    let id = snapshot(["a", "b", "daily-1"][rng.random_range(0..3)]);
+    let now_ms = [0, 250_000, samples::LATER_MS][rng.random_range(0..3)];
+    let packs = vec![["p1", "p2", ""][rng.random_range(0..3)].to_owned()];
+    match rng.random_range(0..9) {
         7 => Command::TrimOplogBetween {
             set,
             incarnation,
             epoch,
-            after: at(rng.gen_range(50..200)),
-            until: at(rng.gen_range(100..300)),
+            after: at(rng.random_range(50..200)),
+            until: at(rng.random_range(100..300)),
             now_ms,
         },
         0 => Command::SetSchedule {
             name,
-            interval_s: rng.gen_range(59..62),
+            interval_s: rng.random_range(59..62),
             reference: ReferenceTime {
-                minute: rng.gen_range(0..1500),
+                minute: rng.random_range(0..1500),
                 offset_minutes: 0,
                 zone: None,
             },
             retention: Retention {
-                snapshot_retention_days: rng.gen_range(0..2),
-                point_in_time_window_hours: rng.gen_range(0..2),
+                snapshot_retention_days: rng.random_range(0..2),
+                point_in_time_window_hours: rng.random_range(0..2),
                 ..Retention::default()
             },
             now_ms,
@@ -393,20 +393,20 @@ fn any_of_life(
         1 => Command::UpdateSnapshot {
             set,
             id,
-            keep: rng.gen_bool(0.3),
-            expires_ms: rng.gen_bool(0.5).then_some(7),
+            keep: rng.random_bool(0.3),
+            expires_ms: rng.random_bool(0.5).then_some(7),
         },
         2 => Command::ExpireSnapshot { set, id, epoch, now_ms },
         3 => Command::TrimOplog {
             set,
             incarnation,
             epoch,
-            keep_after: at(rng.gen_range(50..300)),
+            keep_after: at(rng.random_range(50..300)),
             now_ms,
         },
         4 => Command::RequestGroom {
             set,
-            dry_run: rng.gen_bool(0.5),
+            dry_run: rng.random_bool(0.5),
             asked_ms: now_ms,
         },
         5 => Command::CondemnPacks { set, epoch, packs },
@@ -419,24 +419,24 @@ fn any_of_life(
     }
 }
 
-fn any_of_nodes(rng: &mut StdRng) -> Command {
-    let node = NodeId(rng.gen_range(1..4));
-    match rng.gen_range(0..3) {
+fn any_of_nodes(rng: &mut SmallRng) -> Command {
+    let node = NodeId(rng.random_range(1..4));
+    match rng.random_range(0..3) {
         0 => samples::begin(),
         1 => Command::SetDraining {
             node,
-            draining: rng.gen_bool(0.5),
+            draining: rng.random_bool(0.5),
         },
         _ => Command::RemoveNode { node },
     }
 }
 
-fn any_progress(rng: &mut StdRng) -> RestoreProgress {
-    let state = [RestoreState::Running, RestoreState::Finished, RestoreState::Failed][rng.gen_range(0..3)];
+fn any_progress(rng: &mut SmallRng) -> RestoreProgress {
+    let state = [RestoreState::Running, RestoreState::Finished, RestoreState::Failed][rng.random_range(0..3)];
     RestoreProgress {
         state,
         step: "documents".to_owned(),
-        done_documents: rng.gen_range(0..9),
+        done_documents: rng.random_range(0..9),
         done_bytes: 1,
         total_bytes: 2,
         error: None,

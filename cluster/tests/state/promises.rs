@@ -9,9 +9,9 @@ use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::trash::{Item, Span, TrashCommand};
 use headwater_cluster::{Command, Coverage, ImageRef, Level, Snapshot, State, apply};
 use headwater_model::{Epoch, Incarnation, NamespaceFilter, Phase, SnapshotId};
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::samples::*;
 
@@ -29,7 +29,7 @@ type Point = (Incarnation, u32);
 
 struct History {
     state: State,
-    rng: StdRng,
+    rng: SmallRng,
     now: u32,
     /// Every point in time that the source has had since it had a head.
     points: Vec<Point>,
@@ -57,7 +57,7 @@ impl History {
         );
         History {
             state,
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             now: NEW_YEAR,
             points: Vec::new(),
             tips: BTreeMap::new(),
@@ -233,13 +233,13 @@ impl History {
             .keys()
             .choose(&mut self.rng)
             .map(|(_, id)| id.clone());
-        let days = self.rng.gen_range(0..40) * DAY;
-        match (self.rng.gen_range(0..24), any) {
-            _ if !self.has_head() && self.rng.gen_bool(0.5) => self.end_sync(),
+        let days = self.rng.random_range(0..40) * DAY;
+        match (self.rng.random_range(0..24), any) {
+            _ if !self.has_head() && self.rng.random_bool(0.5) => self.end_sync(),
             _ if !self.has_head() => {}
             (0, _) => self.resync(),
             (1, _) if !is_calm => {
-                let policy = [3, 8, 3, 3, 240].map(|most| self.rng.gen_range(0..most));
+                let policy = [3, 8, 3, 3, 240].map(|most| self.rng.random_range(0..most));
                 self.schedule(policy);
             }
             (2, _) => self.change_filter(),
@@ -248,13 +248,13 @@ impl History {
                 self.update(id, false, Some(ms(now + days)));
             }
             (4, Some(id)) => {
-                let keep = self.rng.gen_bool(0.5);
+                let keep = self.rng.random_bool(0.5);
                 self.update(id, keep, None);
             }
             (5, Some(id)) if !is_calm => self.update(id, false, Some(ms(now + days))),
             // A hold may reject it.
             (6, Some(id)) if !is_calm => _ = apply(&mut self.state, &Command::DropSnapshot { set: set(), id }),
-            (7, _) if self.rng.gen_bool(0.3) => {
+            (7, _) if self.rng.random_bool(0.3) => {
                 let hold = Hold {
                     at: at(now).ts,
                     window_hours: 0,
@@ -280,7 +280,7 @@ impl History {
                 }
             }
             (9..15, _) => {
-                let missing = self.rng.gen_range(0..3);
+                let missing = self.rng.random_range(0..3);
                 self.take("schedule", missing);
             }
             _ => {}
@@ -419,7 +419,7 @@ impl History {
     /// Runs a round of retention, with a clock that is now and then a year ahead. Returns the promises that applied.
     fn expire_within_promises(&mut self, seed: u64) -> Vec<&'static str> {
         let (points, snapshots) = (self.promised_points(), self.promised_snapshots());
-        let ahead = 365 * DAY * u32::from(self.rng.gen_bool(0.1));
+        let ahead = 365 * DAY * u32::from(self.rng.random_bool(0.1));
         self.expire(ms(self.now + ahead));
         for (promise, point) in &points {
             assert!(
@@ -441,7 +441,7 @@ impl History {
     }
 
     fn step(&mut self, is_calm: bool, seed: u64) -> Vec<&'static str> {
-        let seconds = self.rng.gen_range(1..12 * HOUR);
+        let seconds = self.rng.random_range(1..12 * HOUR);
         self.pass(seconds);
         self.event(is_calm);
         self.expire_within_promises(seed)

@@ -6,8 +6,8 @@ use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::trash::{self, Item, Requester, Span, TrashCommand};
 use headwater_cluster::{Command, Hold, HoldCause, Level, RejectionKind, State, apply, codec, retention};
 use headwater_model::{DeploymentName, limits};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::catalog::recovered;
 use crate::samples::{self, LATER_MS, at, deployment, done, set, snapshot};
@@ -308,17 +308,17 @@ fn images(state: &State) -> BTreeSet<String> {
 #[test]
 fn no_commands_lose_a_kept_snapshot_while_no_time_passes() {
     for seed in 0..100 {
-        let (mut rng, mut state) = (StdRng::seed_from_u64(seed), protected(DELAY_MS));
+        let (mut rng, mut state) = (SmallRng::seed_from_u64(seed), protected(DELAY_MS));
         for id in ["a", "b", "c", "d"] {
             done(&mut state, &keep(id, true));
         }
         let kept = images(&state);
         for step in 0..200 {
             let (id, entry) = (
-                ["a", "b"][rng.gen_range(0..2)],
-                rng.gen_range(0..=state.deletions.last_id),
+                ["a", "b"][rng.random_range(0..2)],
+                rng.random_range(0..=state.deletions.last_id),
             );
-            let command = match rng.gen_range(0..24) {
+            let command = match rng.random_range(0..24) {
                 0 => remove(),
                 1 => add_in(&format!("shop.{step}")),
                 2 => delete(id),

@@ -3,7 +3,6 @@
 //! A stream shows its failures here. The service then orders this agent and the standbys to *probe* the source: to connect as a
 //! stream does, without opening one.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ impl SourceWatch {
 }
 
 /// Probes a source without end. To stop it, drop the future.
-pub(crate) async fn probe_regularly(mut finder: SourceFinder, watch: SourceWatch) -> Infallible {
+pub(crate) async fn probe_regularly(mut finder: SourceFinder, watch: SourceWatch) -> ! {
     loop {
         let began = Instant::now();
         let failure = match timeout(PROBE_TIMEOUT, probe(&mut finder)).await {

@@ -5,8 +5,6 @@
 //! 3. The next poll has the *report*: a digest of the documents, and `until`, the last position of the oplog that they may
 //!    reflect. That can be later than the order's position, since the source keeps changing.
 
-use std::convert::Infallible;
-
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
 use headwater_model::{CollectionUuid, Optime, Ts, limits};
@@ -64,7 +62,7 @@ impl Comparisons {
     }
 
     /// Carries out each order once.
-    pub async fn carry_out(&self, ctx: &StreamContext) -> Infallible {
+    pub async fn carry_out(&self, ctx: &StreamContext) -> ! {
         let mut orders = self.order.subscribe();
         loop {
             let order = orders.borrow_and_update().clone();

@@ -1,6 +1,5 @@
 //! POST requests over HTTP; the only file that uses `reqwest`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -52,7 +51,7 @@ impl HttpTransport for Http {
         let request = self.0.recent().post(&call.url).bearer_auth(&call.key);
         // A daemon reserves memory by the declared length, which reqwest cannot tell from a stream.
         let length = call.body.size();
-        let chunks = stream::iter(call.body.chunks).map(Ok::<Bytes, Infallible>);
+        let chunks = stream::iter(call.body.chunks).map(Ok::<Bytes, !>);
         let response = request
             .header("content-type", call.content)
             .header("content-length", length)

@@ -5,7 +5,6 @@
 //! *seeds* of a replica set are its last known members, which a stream tries if its connection string leads nowhere.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -362,7 +361,7 @@ async fn follow_orders(
 ) -> Result<(), AgentError> {
     let reports = AgentReports::default();
     let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
-    let mut probes: BTreeMap<StreamKey, (StreamOrder, Task<Infallible>)> = BTreeMap::new();
+    let mut probes: BTreeMap<StreamKey, (StreamOrder, Task<!>)> = BTreeMap::new();
     let shared = stream::Shared {
         host: host.clone(),
         settings: settings.clone(),
@@ -489,10 +488,10 @@ fn seeds_of(orders: &[DeploymentOrder]) -> BTreeMap<DeploymentName, MemberOrder>
 
 /// Makes the running probes those that the orders name. One that has panicked starts again.
 fn apply_probes(
-    probes: &mut BTreeMap<StreamKey, (StreamOrder, Task<Infallible>)>,
+    probes: &mut BTreeMap<StreamKey, (StreamOrder, Task<!>)>,
     reports: &AgentReports,
     orders: Vec<DeploymentOrder>,
-    start: impl Fn(StreamOrder) -> Task<Infallible>,
+    start: impl Fn(StreamOrder) -> Task<!>,
 ) {
     reports.with_state(|state| state.probed_seeds = seeds_of(&orders));
 

@@ -12,7 +12,6 @@
 //! | `look` | *probe* for the newest confirmed write (`position.rs`) | in the next poll |
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bson::{RawDocumentBuf, rawdoc};
@@ -35,7 +34,7 @@ const STALE_AFTER: Duration = Duration::from_secs(10);
 
 /// Polls until the service asks to open the stream again. Comparisons run beside the poll, so that a slow read delays
 /// neither reports nor checkpoints.
-pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
+pub async fn run(ctx: &StreamContext) -> Result<!, StreamError> {
     let comparisons = Comparisons::default();
     tokio::select! {
         biased;
@@ -44,7 +43,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
     }
 }
 
-async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
+async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<!, StreamError> {
     let mut probe = ProbeResult::default();
     let mut was_idle_during_pause = false;
     let mut sessions = BTreeMap::new();

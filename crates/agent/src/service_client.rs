@@ -304,7 +304,7 @@ impl Service {
     fn leave(&self, node: usize) {
         let nodes = self.urls.len();
         let next = |in_use: usize| (in_use % nodes == node % nodes).then(|| in_use.wrapping_add(1));
-        let _ = self.url_index.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.url_index.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     async fn call<R: DeserializeOwned>(

@@ -11,7 +11,6 @@
 //!
 //! However a round or the whole stream ends, its [`Tail`] then sends the entries that it holds.
 
-use std::convert::Infallible;
 use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +88,7 @@ pub(crate) async fn run(shared: Shared, order: StreamOrder, end: impl Future) {
     tokio::select! {
         biased;
         _ = end => {}
-        never = repeat_rounds(&mut stream, &mut tail) => match never {},
+        never = repeat_rounds(&mut stream, &mut tail) => never,
     }
     end_tail(&mut tail).await;
 }
@@ -102,7 +101,7 @@ async fn end_tail(tail: &mut Option<Tail>) {
 }
 
 /// Opens the stream again and again. The tail of the present round is in `tail`, where it outlasts this future.
-async fn repeat_rounds(stream: &mut Stream, tail: &mut Option<Tail>) -> Infallible {
+async fn repeat_rounds(stream: &mut Stream, tail: &mut Option<Tail>) -> ! {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let started = tokio::time::Instant::now();
@@ -317,7 +316,7 @@ impl Stream {
     }
 
     /// Reads again and again which members the cluster has. They are streamed once the service orders it.
-    async fn inspect_cluster(&self, source: &Source) -> Result<Infallible, StreamError> {
+    async fn inspect_cluster(&self, source: &Source) -> Result<!, StreamError> {
         loop {
             let report = sharding::read_topology(source, &self.order.deployment).await?;
             self.reports.set_problem(&self.order, None);
@@ -428,6 +427,6 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply, tail: &mut Option<
         end = initial_sync => end,
         end = ctx.access.wait_until_outdated(&ctx.source) => Err(end),
         end = tailing => Err(end),
-        end = polling => end.map(|never| match never {}),
+        end = polling => end.map(|never| never),
     }
 }

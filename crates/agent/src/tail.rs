@@ -16,7 +16,6 @@ pub mod resume_point;
 mod waits;
 mod width;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -105,11 +104,11 @@ impl Tail {
 }
 
 /// Tails the oplog from `order` on, until the stream ends.
-async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, StreamError> {
+async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<!, StreamError> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
     loop {
         match read_seal_and_ship(ctx, order.clone()).await {
-            Ok(never) => match never {},
+            Ok(never) => never,
             Err(Stop::End(error)) => return Err(error),
             Err(Stop::Elsewhere(_)) if *ctx.status.is_ending.borrow() => return Err(StreamError::ended()),
             Err(Stop::Elsewhere(tail)) => {
@@ -131,7 +130,7 @@ async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, St
     }
 }
 
-async fn read_seal_and_ship(ctx: &StreamContext, order: TailOrder) -> Result<Infallible, Stop> {
+async fn read_seal_and_ship(ctx: &StreamContext, order: TailOrder) -> Result<!, Stop> {
     let (runs_in, runs) = mpsc::channel(READ_AHEAD);
     let (frames_in, frames) = mpsc::channel(SEALED_AHEAD);
     let slice_age = read::slice_age(order.slice_age_ms);

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mongo::cluster::ClusterDraw;
 use crate::names::{AGENTS, DAEMONS};
@@ -43,8 +43,8 @@ pub struct LastingDraw {
 impl LastingDraw {
     /// Draws the last phase of a world.
     pub fn of(draw: &Draw) -> LastingDraw {
-        let rng = &mut StdRng::seed_from_u64(draw.seed ^ u64::from_be_bytes(*b"lasting!"));
-        let agents = draw.agents.max(rng.gen_range(1..=AGENTS.len()));
+        let rng = &mut SmallRng::seed_from_u64(draw.seed ^ u64::from_be_bytes(*b"lasting!"));
+        let agents = draw.agents.max(rng.random_range(1..=AGENTS.len()));
         let sets = draw.cluster.as_ref().map(ClusterDraw::set_names);
         let layout = Layout {
             daemons: DAEMONS[..draw.daemons].to_vec(),
@@ -53,7 +53,7 @@ impl LastingDraw {
         };
         LastingDraw {
             faults: LastingFaults::draw(rng, &layout),
-            strikes_in_initial_sync: rng.gen_bool(0.25),
+            strikes_in_initial_sync: rng.random_bool(0.25),
             layout,
         }
     }
@@ -77,63 +77,65 @@ pub struct LastingFaults {
 impl LastingFaults {
     /// A coin decides about each kind of fault, which then hits most machines. Few such worlds could work, so in most seeds a
     /// random majority, one of its daemons and one agent are spared afterwards.
-    fn draw(rng: &mut StdRng, layout: &Layout) -> LastingFaults {
+    fn draw(rng: &mut SmallRng, layout: &Layout) -> LastingFaults {
         let mut faults = LastingFaults::default();
         for service in [Service::Store, Service::Copy, Service::MasterKey, Service::Target] {
-            if rng.gen_bool(0.4) {
+            if rng.random_bool(0.4) {
                 faults.obstruct(rng, &layout.daemons, &service);
             }
         }
-        if rng.gen_bool(0.5) {
+        if rng.random_bool(0.5) {
             for set in &layout.sets {
                 faults.obstruct(rng, &layout.agents, &Service::Source(set.clone()));
             }
         }
-        if rng.gen_bool(0.6) {
+        if rng.random_bool(0.6) {
             faults.obstruct(rng, &layout.daemons, &Service::Channel);
         }
 
-        if rng.gen_bool(0.25) {
+        if rng.random_bool(0.25) {
             let slow = some_of(rng, &layout.daemons, 0.7).into_iter();
-            faults.slow_disks = slow.map(|daemon| (daemon, rng.gen_range(100..=FLUSH_MAX_MS))).collect();
+            faults.slow_disks = slow
+                .map(|daemon| (daemon, rng.random_range(100..=FLUSH_MAX_MS)))
+                .collect();
         }
-        if rng.gen_bool(0.15) {
+        if rng.random_bool(0.15) {
             faults.hung_disks = some_of(rng, &layout.daemons, 0.4).into_iter().collect();
         }
         let machines = [&layout.daemons[..], &layout.agents].concat();
-        if rng.gen_bool(0.35) {
+        if rng.random_bool(0.35) {
             let links = layout.daemons.iter().flat_map(|daemon| {
                 let others = machines.iter().filter(move |other| *other != daemon);
                 others.flat_map(move |other| [(*daemon, *other), (*other, *daemon)])
             });
             faults.cut_links = some_of(rng, &Vec::from_iter(links), 0.15).into_iter().collect();
         }
-        if rng.gen_bool(0.3) {
+        if rng.random_bool(0.3) {
             let wrong = some_of(rng, &machines, 0.4).into_iter();
             let error_ms = -CLOCK_ERROR_MAX_MS..=CLOCK_ERROR_MAX_MS;
             faults.wrong_clocks = wrong
-                .map(|machine| (machine, rng.gen_range(error_ms.clone())))
+                .map(|machine| (machine, rng.random_range(error_ms.clone())))
                 .collect();
         }
 
-        if rng.gen_bool(0.6) {
+        if rng.random_bool(0.6) {
             faults.spare_a_core(rng, layout);
         }
         faults
     }
 
-    fn obstruct(&mut self, rng: &mut StdRng, machines: &[Peer], service: &Service) {
+    fn obstruct(&mut self, rng: &mut SmallRng, machines: &[Peer], service: &Service) {
         let kinds = match service {
             Service::Store | Service::Copy => &[Obstacle::Rejects, Obstacle::Hangs, Obstacle::ReadOnly][..],
             _ => &[Obstacle::Rejects, Obstacle::Hangs],
         };
         for machine in some_of(rng, machines, 0.75) {
-            let obstacle = kinds[rng.gen_range(0..kinds.len())];
+            let obstacle = kinds[rng.random_range(0..kinds.len())];
             self.obstacles.insert((machine, service.clone()), obstacle);
         }
     }
 
-    fn spare_a_core(&mut self, rng: &mut StdRng, layout: &Layout) {
+    fn spare_a_core(&mut self, rng: &mut SmallRng, layout: &Layout) {
         let mut core = layout.daemons.clone();
         core.shuffle(rng);
         core.truncate(layout.daemons.len() / 2 + 1);
@@ -199,6 +201,6 @@ impl LastingFaults {
     }
 }
 
-fn some_of<T: Copy>(rng: &mut StdRng, all: &[T], share: f64) -> Vec<T> {
-    all.iter().copied().filter(|_| rng.gen_bool(share)).collect()
+fn some_of<T: Copy>(rng: &mut SmallRng, all: &[T], share: f64) -> Vec<T> {
+    all.iter().copied().filter(|_| rng.random_bool(share)).collect()
 }

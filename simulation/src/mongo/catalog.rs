@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use headwater_model::{CollectionUuid, Optime};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ enum Step {
 /// The collection and the operation in progress.
 pub struct Catalog {
     sets: Vec<Shared>,
-    rng: StdRng,
+    rng: SmallRng,
     row: Option<Row>,
     steps: VecDeque<(usize, Step)>,
     /// The entry of the first step, until a majority has it.
@@ -93,8 +93,8 @@ fn transaction(mongo: &mut Mongo, operations: Vec<(Document, Effect)>) -> Count 
 
 impl Catalog {
     /// `sets` begins with the config servers.
-    pub fn new(sets: Vec<Shared>, mut rng: StdRng) -> Catalog {
-        let uuid = CollectionUuid(rng.r#gen());
+    pub fn new(sets: Vec<Shared>, mut rng: SmallRng) -> Catalog {
+        let uuid = CollectionUuid(rng.random());
         Place::create(&mut lock(&sets[PRIMARY]), "config", COORDINATORS, uuid, &["_id"]);
         Catalog {
             blocked: vec![false; sets.len()],
@@ -115,11 +115,11 @@ impl Catalog {
 
     /// One step. Writes and new operations begin while `goes_on`.
     pub fn tick(&mut self, goes_on: bool) {
-        if goes_on && self.rng.gen_ratio(1, 10) {
+        if goes_on && self.rng.random_ratio(1, 10) {
             self.insert();
         }
         // An operation lasts some seconds, and so does the pause after it.
-        if goes_on && self.is_idle() && self.rng.gen_ratio(1, 200) {
+        if goes_on && self.is_idle() && self.rng.random_ratio(1, 200) {
             self.begin();
         }
         if Instant::now() >= self.due {
@@ -130,7 +130,7 @@ impl Catalog {
     fn insert(&mut self) {
         let Some(row) = self.row else { return };
         let keys = 0..CHUNK * (self.sets.len() - PRIMARY) as i64;
-        let [k, q] = [(); 2].map(|()| self.rng.gen_range(keys.clone()));
+        let [k, q] = [(); 2].map(|()| self.rng.random_range(keys.clone()));
         let document = doc! { "_id": self.next_id, "k": k, "q": q };
         let owner = owner(&document, row);
         let mut shard = lock(&self.sets[owner]);
@@ -148,11 +148,11 @@ impl Catalog {
         let each = |step: Step| shards.iter().map(|shard| (*shard, step.clone())).collect::<Vec<_>>();
         let commit = |row| vec![(CONFIG, Step::Commit(row))];
         let (uuid, name) = (
-            CollectionUuid(self.rng.r#gen()),
-            NAMES[self.rng.gen_range(0..NAMES.len())],
+            CollectionUuid(self.rng.random()),
+            NAMES[self.rng.random_range(0..NAMES.len())],
         );
         let old = self.row.unwrap_or(Row { name, uuid, key: "k" });
-        let (kind, steps) = match self.row.map(|_| self.rng.gen_range(0..3)) {
+        let (kind, steps) = match self.row.map(|_| self.rng.random_range(0..3)) {
             None => (
                 "createCollection",
                 [each(Step::Create(name.to_owned(), uuid)), commit(Some(old))].concat(),
@@ -229,7 +229,7 @@ impl Catalog {
                 }
                 self.steps.pop_front();
                 self.written = None;
-                self.due = Instant::now() + Duration::from_millis(self.rng.gen_range(0..600));
+                self.due = Instant::now() + Duration::from_millis(self.rng.random_range(0..600));
             }
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc, oid::ObjectId};
 use headwater_model::{CollectionUuid, Ts};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::catalog::Catalog;
 use super::migration::{Deletion, Migration};
@@ -54,23 +54,23 @@ pub const TICK: Duration = Duration::from_millis(20);
 impl ClusterDraw {
     /// One of four seeds has a cluster. It is drawn from a stream of its own, so that the other seeds keep their worlds.
     pub fn of(seed: u64) -> Option<ClusterDraw> {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x7368_6172_6465_22f4);
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0x7368_6172_6465_22f4);
         let rng = &mut rng;
-        if rng.gen_range(0..4) > 0 {
+        if rng.random_range(0..4) > 0 {
             return None;
         }
-        let shards = rng.gen_range(2..=3);
+        let shards = rng.random_range(2..=3);
         Some(ClusterDraw {
-            members: (0..=shards).map(|_| [1, 1, 3][rng.gen_range(0..3)]).collect(),
-            skew_s: (0..=shards).map(|_| [0, 0, 1, 3][rng.gen_range(0..4)]).collect(),
-            accounts: rng.gen_range(6..40),
-            chunk: rng.gen_range(1..8),
-            transfers: rng.gen_range(2..60),
-            lag_ms: [30, 300, 2000][rng.gen_range(0..3)],
-            aborts: [0, 10, 30][rng.gen_range(0..3)],
-            migrate_s: [None, Some(3), Some(12)][rng.gen_range(0..3)],
-            gossip_ms: [100, 2000, 20_000][rng.gen_range(0..3)],
-            changes_catalog: rng.gen_bool(0.5),
+            members: (0..=shards).map(|_| [1, 1, 3][rng.random_range(0..3)]).collect(),
+            skew_s: (0..=shards).map(|_| [0, 0, 1, 3][rng.random_range(0..4)]).collect(),
+            accounts: rng.random_range(6..40),
+            chunk: rng.random_range(1..8),
+            transfers: rng.random_range(2..60),
+            lag_ms: [30, 300, 2000][rng.random_range(0..3)],
+            aborts: [0, 10, 30][rng.random_range(0..3)],
+            migrate_s: [None, Some(3), Some(12)][rng.random_range(0..3)],
+            gossip_ms: [100, 2000, 20_000][rng.random_range(0..3)],
+            changes_catalog: rng.random_bool(0.5),
         })
     }
 
@@ -111,7 +111,7 @@ pub struct Cluster {
     pub(super) migration: Option<Migration>,
     pub(super) deletions: Vec<Deletion>,
     catalog: Option<Catalog>,
-    pub(super) rng: StdRng,
+    pub(super) rng: SmallRng,
 }
 
 impl Cluster {
@@ -130,9 +130,9 @@ impl Cluster {
         let mut config = set(0, Role::ConfigServers);
         let shards = 1..draw.members.len();
         let mut shards: Vec<Mongo> = shards.map(|at| set(at, Role::Shard)).collect();
-        let mut rng = StdRng::seed_from_u64(seed("cluster"));
-        let owners: Vec<usize> = (0..draw.chunks()).map(|_| rng.gen_range(0..shards.len())).collect();
-        let uuid = CollectionUuid(rng.r#gen());
+        let mut rng = SmallRng::seed_from_u64(seed("cluster"));
+        let owners: Vec<usize> = (0..draw.chunks()).map(|_| rng.random_range(0..shards.len())).collect();
+        let uuid = CollectionUuid(rng.random());
         let (routing, settings) = found(&mut config, &shards, uuid, &mut rng);
         for (chunk, owner) in owners.iter().enumerate() {
             let document = row(draw, uuid, chunk, &shards[*owner].name);
@@ -161,7 +161,7 @@ impl Cluster {
         Cluster {
             catalog: draw
                 .changes_catalog
-                .then(|| Catalog::new(sets, StdRng::seed_from_u64(seed("catalog")))),
+                .then(|| Catalog::new(sets, SmallRng::seed_from_u64(seed("catalog")))),
             draw: draw.clone(),
             bank: Place {
                 ns: "bank.accounts".to_owned(),
@@ -190,16 +190,16 @@ impl Cluster {
     pub fn tick(&mut self, goes_on: bool) {
         self.gossip();
         if goes_on {
-            if self.rng.gen_ratio(self.draw.transfers, 500) {
+            if self.rng.random_ratio(self.draw.transfers, 500) {
                 self.begin_transfer();
             }
             if let Some(every) = self.draw.migrate_s
                 && self.migration.is_none()
-                && self.rng.gen_ratio(1, every * 50)
+                && self.rng.random_ratio(1, every * 50)
             {
                 self.begin_migration();
             }
-            if self.rng.gen_ratio(1, 1000) {
+            if self.rng.random_ratio(1, 1000) {
                 self.change_settings();
             }
         }
@@ -231,12 +231,12 @@ impl Cluster {
 
     /// Two replica sets exchange their cluster times.
     fn gossip(&mut self) {
-        if !self.rng.gen_ratio(20, self.draw.gossip_ms) {
+        if !self.rng.random_ratio(20, self.draw.gossip_ms) {
             return;
         }
         let sets = self.sets();
-        let one = self.rng.gen_range(0..sets.len());
-        let other = self.rng.gen_range(0..sets.len());
+        let one = self.rng.random_range(0..sets.len());
+        let other = self.rng.random_range(0..sets.len());
         send_cluster_time(&sets[one], &sets[other]);
         send_cluster_time(&sets[other], &sets[one]);
     }
@@ -247,7 +247,7 @@ impl Cluster {
             return;
         };
         if config.is_writable() {
-            let changed = self.settings.set(record, document, "n", Bson::Int32(self.rng.r#gen()));
+            let changed = self.settings.set(record, document, "n", Bson::Int32(self.rng.random()));
             write(&mut config, changed);
         }
     }
@@ -283,13 +283,13 @@ pub fn send_cluster_time(from: &Shared, to: &Shared) -> Ts {
 }
 
 /// Creates the collections of the config servers.
-fn found(config: &mut Mongo, shards: &[Mongo], bank: CollectionUuid, rng: &mut StdRng) -> (Place, Place) {
+fn found(config: &mut Mongo, shards: &[Mongo], bank: CollectionUuid, rng: &mut SmallRng) -> (Place, Place) {
     let place = |config: &mut Mongo, name: &str| {
         let uuid = config.new_uuid();
         Place::create(config, "config", name, uuid, &["_id"])
     };
     let version = place(config, "version");
-    let row = doc! { "_id": 1, "currentVersion": 6, "clusterId": ObjectId::from_bytes(rng.r#gen()) };
+    let row = doc! { "_id": 1, "currentVersion": 6, "clusterId": ObjectId::from_bytes(rng.random()) };
     let inserted = version.insert(config, row);
     write(config, inserted);
     let known = place(config, "shards");

@@ -9,8 +9,8 @@ use headwater_agent::source::connect::Reply;
 use headwater_agent::source::{Connect, Replies, Servers, SourceError, Target};
 use headwater_model::Ts;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::oplog::Count;
 use super::scan::Scan;
@@ -30,7 +30,7 @@ pub struct Sources {
     /// What keeps its machine from single replica sets.
     pub obstacles: OwnObstacles,
     /// Draws how long commands take.
-    pub rng: Mutex<StdRng>,
+    pub rng: Mutex<SmallRng>,
 }
 
 /// How long the driver looks for a server.
@@ -41,7 +41,7 @@ struct Deployment {
     set: Shared,
     obstacles: OwnObstacles,
     life: KillSwitch,
-    rng: Arc<Mutex<StdRng>>,
+    rng: Arc<Mutex<SmallRng>>,
 }
 
 #[async_trait]
@@ -58,7 +58,7 @@ impl Connect for Sources {
             set: set.clone(),
             obstacles: self.obstacles.clone(),
             life: self.life.clone(),
-            rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
+            rng: Arc::new(Mutex::new(SmallRng::seed_from_u64(seed))),
         }))
     }
 }
@@ -75,7 +75,7 @@ impl Deployment {
     /// Waits as long as one message takes. In a dead process it never returns.
     async fn travel(&self) -> Result<(), SourceError> {
         let most = lock(&self.set).draw.latency_ms;
-        let ms = self.rng.lock().gen_range(0..=most);
+        let ms = self.rng.lock().random_range(0..=most);
         tokio::time::sleep(Duration::from_millis(ms)).await;
         if !self.life.is_alive() {
             std::future::pending::<()>().await;

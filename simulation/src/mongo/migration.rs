@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Optime;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, send_cluster_time};
@@ -77,8 +77,8 @@ impl Cluster {
     }
 
     pub(super) fn begin_migration(&mut self) {
-        let chunk = self.rng.gen_range(0..self.owners.len());
-        let (from, to) = (self.owners[chunk], self.rng.gen_range(0..self.shards.len()));
+        let chunk = self.rng.random_range(0..self.owners.len());
+        let (from, to) = (self.owners[chunk], self.rng.random_range(0..self.shards.len()));
         let is_wanted = |deletion: &Deletion| (deletion.shard, deletion.chunk) == (to, chunk);
         if from == to || self.deletions.iter().any(is_wanted) {
             return;
@@ -120,7 +120,7 @@ impl Cluster {
             },
         };
         migration.step = next;
-        migration.due = Instant::now() + Duration::from_millis(self.rng.gen_range(0..400));
+        migration.due = Instant::now() + Duration::from_millis(self.rng.random_range(0..400));
         self.migration = Some(migration);
     }
 
@@ -153,7 +153,7 @@ impl Cluster {
 
     fn copy(&mut self, migration: &Migration) -> Step {
         match self.level(migration, SOME) {
-            Some(true) if self.rng.gen_ratio(1, 3) => Step::Frozen,
+            Some(true) if self.rng.random_ratio(1, 3) => Step::Frozen,
             _ => Step::Copying,
         }
     }
@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     fn delete_soon(&mut self, shard: usize, chunk: usize) {
-        let due = Instant::now() + Duration::from_millis(self.rng.gen_range(0..8000));
+        let due = Instant::now() + Duration::from_millis(self.rng.random_range(0..8000));
         self.deletions.push(Deletion { shard, chunk, due });
     }
 
@@ -219,7 +219,7 @@ impl Cluster {
                 let deleted = self.bank.delete(*record, document);
                 migrate(&mut mongo, deleted);
             }
-            deletion.due = Instant::now() + Duration::from_millis(self.rng.gen_range(0..600));
+            deletion.due = Instant::now() + Duration::from_millis(self.rng.random_range(0..600));
             !left.is_empty() || mongo.committed < mongo.oplog.count()
         });
         self.deletions = all;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bson::doc;
 use headwater_model::{CollectionUuid, Optime, Ts};
 use parking_lot::{Mutex, MutexGuard};
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::oplog::{Count, Effect, Oplog};
@@ -84,7 +84,7 @@ pub struct Mongo {
     pub committed: Count,
     /// The length of the oplog when all collections were last listed. The oplog of an initial sync begins earlier.
     pub listed: Count,
-    rng: StdRng,
+    rng: SmallRng,
     last_write: Option<Instant>,
     /// The next number for the name of a new collection.
     pub next_name: u32,
@@ -129,7 +129,7 @@ impl Mongo {
             term: 1,
             committed: 0,
             listed: 0,
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             last_write: None,
             next_name: 0,
         };
@@ -228,7 +228,7 @@ impl Mongo {
             }
             let most = self.draw.lag_ms.max(1);
             let behind = newest - self.members[at].applied.min(newest);
-            let copies = behind.min(1 + self.rng.gen_range(0..=(behind * 100 / most as usize).max(3)));
+            let copies = behind.min(1 + self.rng.random_range(0..=(behind * 100 / most as usize).max(3)));
             let member = &mut self.members[at];
             member.applied += copies;
             member.known = member.known.max(self.committed.min(member.applied));
@@ -247,7 +247,7 @@ impl Mongo {
         if candidates.is_empty() {
             return;
         }
-        self.primary = candidates[self.rng.gen_range(0..candidates.len())];
+        self.primary = candidates[self.rng.random_range(0..candidates.len())];
         self.term += 1;
         let kept = self.members[self.primary].applied;
         if kept < self.oplog.count() {
@@ -323,7 +323,7 @@ impl Mongo {
             self.members[at].address,
             span.as_millis()
         ));
-        let forgets = self.rng.gen_range(0..20);
+        let forgets = self.rng.random_range(0..20);
         let member = &mut self.members[at];
         member.down_until = Some(Instant::now() + span);
         member.known = member.known.saturating_sub(forgets).max(2.min(member.known));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use headwater_model::{Optime, Ts};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
@@ -93,9 +93,9 @@ impl Cluster {
         let is_free = |account: &i64| !busy.contains(account) && Some(self.chunk_of(*account)) != frozen;
         let mut free: Vec<i64> = (0..self.draw.accounts).filter(is_free).collect();
         let mut chosen = BTreeSet::new();
-        for _ in 0..self.rng.gen_range(2..=4) {
+        for _ in 0..self.rng.random_range(2..=4) {
             if !free.is_empty() {
-                chosen.insert(free.swap_remove(self.rng.gen_range(0..free.len())));
+                chosen.insert(free.swap_remove(self.rng.random_range(0..free.len())));
             }
         }
         let mut parts: BTreeMap<usize, BTreeMap<i64, i64>> = BTreeMap::new();
@@ -105,7 +105,11 @@ impl Cluster {
             .enumerate()
             .map(|(at, account)| (chosen.len() - at, *account))
         {
-            let delta = if left == 1 { -rest } else { self.rng.gen_range(-20..20) };
+            let delta = if left == 1 {
+                -rest
+            } else {
+                self.rng.random_range(-20..20)
+            };
             rest += delta;
             let owner = self.owners[self.chunk_of(account)];
             parts.entry(owner).or_default().insert(account, delta);
@@ -144,7 +148,7 @@ impl Cluster {
             })
             .collect();
         // The first participant is the coordinator.
-        let first = self.rng.gen_range(0..parts.len());
+        let first = self.rng.random_range(0..parts.len());
         parts.swap(0, first);
         let cluster_time = lock(&self.shards[parts[0].shard]).now();
         self.transfers.push(Transfer {
@@ -158,8 +162,8 @@ impl Cluster {
 
     /// The arrival time of a message that is sent now.
     pub(super) fn soon(&mut self) -> Instant {
-        let most = self.draw.lag_ms * if self.rng.gen_ratio(1, 8) { 6 } else { 1 };
-        Instant::now() + Duration::from_millis(self.rng.gen_range(0..=most))
+        let most = self.draw.lag_ms * if self.rng.random_ratio(1, 8) { 6 } else { 1 };
+        Instant::now() + Duration::from_millis(self.rng.random_range(0..=most))
     }
 
     pub(super) fn carry_transfers(&mut self) {
@@ -204,7 +208,7 @@ impl Cluster {
         if votes.is_none() && !is_lost {
             return;
         }
-        let hesitates = self.rng.gen_range(0..100) < self.draw.aborts;
+        let hesitates = self.rng.random_range(0..100) < self.draw.aborts;
         transfer.decision = Some(Decision {
             commit: votes.filter(|_| !hesitates),
             written: None,

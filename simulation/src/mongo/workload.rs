@@ -2,8 +2,8 @@
 
 use bson::{Bson, Document, doc};
 use headwater_model::{CollectionUuid, Optime, Ts};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 
 use super::oplog::{Count, Effect, Meta, Transaction, binary, id_index};
 use super::set::{Mongo, Role};
@@ -32,11 +32,11 @@ pub struct WorkloadDraw {
 }
 
 /// One operation of a client, on the present state of the primary.
-pub fn step(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
+pub fn step(mongo: &mut Mongo, rng: &mut SmallRng, draw: &WorkloadDraw) {
     if !mongo.is_writable() {
         return;
     }
-    let kind = rng.gen_range(0..100);
+    let kind = rng.random_range(0..100);
     if kind < draw.ddl {
         ddl(mongo, rng);
     } else if kind < draw.ddl + draw.transactions {
@@ -55,9 +55,9 @@ pub fn step(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
         .iter()
         .position(|t| t.decided.is_none() && t.prepared && !t.is_shared);
     if let Some(at) = open
-        && rng.gen_bool(0.1)
+        && rng.random_bool(0.1)
     {
-        let commit = rng.gen_bool(0.7);
+        let commit = rng.random_bool(0.7);
         mongo.decide_alone(at, commit);
     }
 }
@@ -74,7 +74,7 @@ pub fn finish(mongo: &mut Mongo) {
 }
 
 /// Creates the data that exist before the backup begins.
-pub fn prepare(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
+pub fn prepare(mongo: &mut Mongo, rng: &mut SmallRng, draw: &WorkloadDraw) {
     for _ in 0..draw.collections {
         create(mongo, rng);
     }
@@ -90,7 +90,7 @@ fn is_of_users(meta: &Meta) -> bool {
     !matches!(meta.db.as_str(), "config" | "bank")
 }
 
-fn some_collection(mongo: &Mongo, rng: &mut StdRng) -> Option<(CollectionUuid, Meta)> {
+fn some_collection(mongo: &Mongo, rng: &mut SmallRng) -> Option<(CollectionUuid, Meta)> {
     let now = mongo.oplog.count();
     let all: Vec<_> = mongo
         .oplog
@@ -100,14 +100,14 @@ fn some_collection(mongo: &Mongo, rng: &mut StdRng) -> Option<(CollectionUuid, M
     if all.is_empty() {
         return None;
     }
-    let (uuid, meta) = all[rng.gen_range(0..all.len())];
+    let (uuid, meta) = all[rng.random_range(0..all.len())];
     Some((uuid, meta.clone()))
 }
 
 /// One insert, update or delete: the operation for the oplog, and its effect. `taken` are effects of the same transaction,
 /// whose documents are left alone.
-fn crud(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw, taken: &[Effect]) -> Option<(Document, Effect)> {
-    if rng.gen_bool(0.35) {
+fn crud(mongo: &mut Mongo, rng: &mut SmallRng, draw: &WorkloadDraw, taken: &[Effect]) -> Option<(Document, Effect)> {
+    if rng.random_bool(0.35) {
         return insert(mongo, rng, draw);
     }
     let (uuid, meta) = some_collection(mongo, rng)?;
@@ -128,11 +128,11 @@ fn crud(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw, taken: &[Effec
     if free.is_empty() {
         return insert(mongo, rng, draw);
     }
-    let record = free[rng.gen_range(0..free.len())];
+    let record = free[rng.random_range(0..free.len())];
     let document = mongo.oplog.document(uuid, record, now)?.clone();
     let key = doc! { "_id": document.get("_id").cloned().unwrap_or(Bson::Null) };
     let ns = format!("{}.{}", meta.db, meta.name);
-    if rng.gen_bool(0.25) || free.len() > draw.most_documents {
+    if rng.random_bool(0.25) || free.len() > draw.most_documents {
         let operation = doc! { "op": "d", "ns": ns, "ui": binary(uuid), "o": key };
         return Some((operation, Effect::Remove(uuid, record)));
     }
@@ -143,10 +143,10 @@ fn crud(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw, taken: &[Effec
 }
 
 /// An update of a busy document. It never replaces the document, so its updates pile up in a head.
-fn busy_update(mongo: &Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
+fn busy_update(mongo: &Mongo, rng: &mut SmallRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
     let (uuid, meta) = some_collection(mongo, rng)?;
     let now = mongo.oplog.count();
-    let (record, _) = mongo.oplog.documents(uuid, now, 0).nth(rng.gen_range(0..2))?;
+    let (record, _) = mongo.oplog.documents(uuid, now, 0).nth(rng.random_range(0..2))?;
     let mut document = mongo.oplog.document(uuid, record, now)?.clone();
 
     let text = update::text(rng, draw.text / 2);
@@ -162,11 +162,11 @@ fn busy_update(mongo: &Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(
     Some((operation, Effect::Put(uuid, record, document)))
 }
 
-fn insert(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
+fn insert(mongo: &mut Mongo, rng: &mut SmallRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
     let (uuid, meta) = some_collection(mongo, rng)?;
     let record = mongo.oplog.new_record(uuid);
     // Every id is used only once, so that an insert never finds an existing document.
-    let id = match rng.gen_range(0..5) {
+    let id = match rng.random_range(0..5) {
         0 => Bson::Int32(record as i32),
         1 => Bson::Int64(record * 1_000_003),
         2 => Bson::String(format!("k{record}-{}", update::text(rng, 6))),
@@ -175,7 +175,7 @@ fn insert(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(D
     };
     let mut document = doc! { "_id": id };
     for name in ["a", "b", "sub", "list", "c"] {
-        if rng.gen_bool(0.8) {
+        if rng.random_bool(0.8) {
             document.insert(name, update::fitting(rng, name));
         }
     }
@@ -190,18 +190,18 @@ fn insert(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(D
 }
 
 /// A new session, and the number of a transaction in it.
-pub fn session(rng: &mut StdRng) -> (Document, i64) {
-    let uuid = binary(CollectionUuid(rng.r#gen()));
+pub fn session(rng: &mut SmallRng) -> (Document, i64) {
+    let uuid = binary(CollectionUuid(rng.random()));
     let uid = bson::Binary {
         subtype: bson::spec::BinarySubtype::Generic,
         bytes: vec![7; 32],
     };
-    (doc! { "id": uuid, "uid": uid }, rng.gen_range(1..100))
+    (doc! { "id": uuid, "uid": uid }, rng.random_range(1..100))
 }
 
-fn transaction(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
+fn transaction(mongo: &mut Mongo, rng: &mut SmallRng, draw: &WorkloadDraw) {
     let (mut operations, mut effects) = (Vec::new(), Vec::new());
-    for _ in 0..rng.gen_range(1..8) {
+    for _ in 0..rng.random_range(1..8) {
         if let Some((operation, effect)) = crud(mongo, rng, draw, &effects) {
             operations.push(operation);
             effects.push(effect);
@@ -212,7 +212,7 @@ fn transaction(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
     }
     let session = session(rng);
     let entry = |part: &[Document], flags: Document, previous: Optime| apply_ops(&session, part, flags, previous);
-    match rng.gen_range(0..4) {
+    match rng.random_range(0..4) {
         0 => {
             _ = prepared(
                 mongo,
@@ -299,13 +299,13 @@ pub fn database(mongo: &Mongo, name: &str) -> String {
 }
 
 /// Creates a collection with a name that was never used.
-fn create(mongo: &mut Mongo, rng: &mut StdRng) {
+fn create(mongo: &mut Mongo, rng: &mut SmallRng) {
     mongo.next_name += 1;
-    let (db, name) = (["app", "crm"][rng.gen_range(0..2)], format!("c{}", mongo.next_name));
+    let (db, name) = (["app", "crm"][rng.random_range(0..2)], format!("c{}", mongo.next_name));
     let db = &database(mongo, db);
     let mut options = Document::new();
-    if rng.gen_bool(0.3) {
-        options.insert("validator", doc! { "a": { "$ne": rng.gen_range(1000..2000) } });
+    if rng.random_bool(0.3) {
+        options.insert("validator", doc! { "a": { "$ne": rng.random_range(1000..2000) } });
         options.insert("validationLevel", "moderate");
         options.insert("validationAction", "warn");
     }
@@ -323,9 +323,9 @@ fn create(mongo: &mut Mongo, rng: &mut StdRng) {
     mongo.write(fields, vec![Effect::Meta(uuid, Some(meta))]);
 }
 
-fn ddl(mongo: &mut Mongo, rng: &mut StdRng) {
+fn ddl(mongo: &mut Mongo, rng: &mut SmallRng) {
     let now = mongo.oplog.count();
-    let kind = rng.gen_range(0..10);
+    let kind = rng.random_range(0..10);
     if kind < 3 || mongo.oplog.collections(now).count() < 2 {
         return create(mongo, rng);
     }
@@ -364,8 +364,8 @@ fn ddl(mongo: &mut Mongo, rng: &mut StdRng) {
 }
 
 /// Builds an index: with one entry on an empty collection, otherwise with two.
-fn index(mongo: &mut Mongo, rng: &mut StdRng, uuid: CollectionUuid, mut meta: Meta) {
-    let field = format!("f{}", rng.gen_range(0..1_000_000));
+fn index(mongo: &mut Mongo, rng: &mut SmallRng, uuid: CollectionUuid, mut meta: Meta) {
+    let field = format!("f{}", rng.random_range(0..1_000_000));
     let named = format!("{field}_1");
     if meta
         .indexes
@@ -387,7 +387,7 @@ fn index(mongo: &mut Mongo, rng: &mut StdRng, uuid: CollectionUuid, mut meta: Me
         mongo.write(doc! { "op": "c", "ns": ns, "ui": binary(uuid), "o": o }, effects);
     } else {
         trace::mark("source: index built");
-        let build = binary(CollectionUuid(rng.r#gen()));
+        let build = binary(CollectionUuid(rng.random()));
         let o = |command: &str| doc! { command: &name, "indexBuildUUID": build.clone(), "indexes": [spec.clone()] };
         mongo.write(
             doc! { "op": "c", "ns": &ns, "ui": binary(uuid), "o": o("startIndexBuild") },

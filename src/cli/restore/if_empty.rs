@@ -8,7 +8,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::{Finished, PENDING_INDEXES, SEARCH_INDEXES};
 use headwater_protocol::admin::{At, RestoreRequest};
-use jiff::{SignedDuration, Zoned};
+use jiff::{SignedDuration, ZonedDateTime};
 use serde::Serialize;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub struct TypedAt {
 }
 
 impl TypedAt {
-    pub fn parse(text: &str, now: &Zoned) -> Result<TypedAt, String> {
+    pub fn parse(text: &str, now: &ZonedDateTime) -> Result<TypedAt, String> {
         let Typed { at, is_ago } = Typed::parse(text, now)?;
         // A text that is relative, or lacks its date or year, means something else more than a year later.
         let later = now.saturating_add(SignedDuration::from_hours(400 * 24));
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_point_in_time_is_fixed_only_if_it_never_moves() {
-        let now: Zoned = "2026-11-22T16:00[UTC]".parse().unwrap();
+        let now: ZonedDateTime = "2026-11-22T16:00[UTC]".parse().unwrap();
         for (texts, is_fixed) in [
             (["latest", "-15m", "15:25", "yesterday 15:00"], false),
             (

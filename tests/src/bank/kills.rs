@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::money::Business;
@@ -23,14 +23,14 @@ pub async fn kill(
     shards: usize,
     seed: u64,
 ) -> Result<Kills> {
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     let mut kills = Kills::new();
     while business.is_open() {
-        sleep(Duration::from_millis(random.gen_range(2_000..10_000))).await;
-        let gone = Duration::from_millis(random.gen_range(200..4_000));
-        let what = match random.gen_range(0..10) {
+        sleep(Duration::from_millis(random.random_range(2_000..10_000))).await;
+        let gone = Duration::from_millis(random.random_range(200..4_000));
+        let what = match random.random_range(0..10) {
             0..4 => {
-                let daemon = random.gen_range(0..trio.daemons());
+                let daemon = random.random_range(0..trio.daemons());
                 trio.daemon(daemon)?.kill()?;
                 sleep(gone).await;
                 trio.start_daemon(daemon).await?;
@@ -38,7 +38,7 @@ pub async fn kill(
                 "daemon"
             }
             4..7 => {
-                let agent = random.gen_range(0..trio.agents());
+                let agent = random.random_range(0..trio.agents());
                 trio.agent(agent)?.kill()?;
                 sleep(gone).await;
                 trio.start_agent(agent)?;
@@ -49,7 +49,7 @@ pub async fn kill(
                 "config server"
             }
             _ => {
-                cluster.restart_shard(random.gen_range(0..shards)).await?;
+                cluster.restart_shard(random.random_range(0..shards)).await?;
                 "shard"
             }
         };

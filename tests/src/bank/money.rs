@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bson::{Document, doc};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::latency::Latencies;
@@ -90,13 +90,13 @@ impl Business {
     /// Makes transfers between accounts, within and across shards.
     pub async fn transfer(&self, cluster: &Shared, bank: Bank, seed: u64) -> Result<()> {
         let mut router = cluster.router().await?;
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = SmallRng::seed_from_u64(seed);
         while self.is_open() {
             let (from, to) = (
-                random.gen_range(0..bank.accounts()),
-                random.gen_range(0..bank.accounts()),
+                random.random_range(0..bank.accounts()),
+                random.random_range(0..bank.accounts()),
             );
-            let amount = random.gen_range(1..20_i64);
+            let amount = random.random_range(1..20_i64);
             let mut transfer = Transaction::default();
             let taken = transfer.run(&mut router, NS, &add(from, -amount)).await;
             let given = match taken {
@@ -123,10 +123,10 @@ impl Business {
     /// Moves the second chunks of shards back and forth.
     pub async fn move_chunks(&self, cluster: &Shared, bank: Bank, seed: u64) -> Result<()> {
         let mut router = cluster.router().await?;
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = SmallRng::seed_from_u64(seed);
         while self.is_open() {
-            let at = bank.middle_of(random.gen_range(0..bank.shards));
-            let to = format!("sh{}", random.gen_range(0..bank.shards));
+            let at = bank.middle_of(random.random_range(0..bank.shards));
+            let to = format!("sh{}", random.random_range(0..bank.shards));
             // Sometimes refused, because a transaction or another migration is in the way, or because the chunk is there
             // already.
             match router.move_chunk(NS, at, &to).await {
@@ -134,7 +134,7 @@ impl Business {
                 Err(_) if router.answers().await => {}
                 Err(_) => router = cluster.router().await?,
             }
-            sleep(Duration::from_millis(random.gen_range(100..900))).await;
+            sleep(Duration::from_millis(random.random_range(100..900))).await;
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bson::Timestamp;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -118,16 +118,16 @@ pub async fn outcome(headwater: &Headwater, id: &str) -> Result<Result<Timestamp
 pub async fn choose_instants(business: &Business, cluster: &Shared, pause: Duration, seed: u64) -> Result<Vec<Truth>> {
     // Earlier times may not be restorable.
     let from = level(cluster).await?;
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     let mut truths = Vec::new();
     while business.is_open() {
         let now = level(cluster).await?;
         let at = Timestamp {
-            time: now.time - random.gen_range(1..4),
-            increment: random.gen_range(1..60),
+            time: now.time - random.random_range(1..4),
+            increment: random.random_range(1..60),
         };
         truths.push(truth(cluster, at.max(from)).await?);
-        sleep(pause.mul_f64(random.gen_range(0.5..1.5))).await;
+        sleep(pause.mul_f64(random.random_range(0.5..1.5))).await;
     }
     Ok(truths)
 }

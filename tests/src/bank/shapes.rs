@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Timestamp, doc};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::money::Business;
@@ -61,7 +61,7 @@ impl Diary {
     /// Creates, fills, changes, renames and drops collections.
     pub async fn write(&mut self, business: &Business, cluster: &Shared, seed: u64) -> Result<()> {
         let mut router = cluster.router().await?;
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = SmallRng::seed_from_u64(seed);
         for db in 0..DBS {
             router
                 .create_database(&format!("shape{db}"), &format!("sh{db}"))
@@ -93,25 +93,25 @@ impl Diary {
                 over,
                 after: shapes,
             });
-            sleep(Duration::from_millis(random.gen_range(50..800))).await;
+            sleep(Duration::from_millis(random.random_range(50..800))).await;
         }
         Ok(())
     }
 
-    fn draw(&mut self, shapes: &Shapes, random: &mut StdRng) -> Change {
+    fn draw(&mut self, shapes: &Shapes, random: &mut SmallRng) -> Change {
         self.number += 1;
         let number = self.number;
         let names: Vec<&String> = shapes.known.keys().collect();
-        if names.is_empty() || (names.len() < SHAPES_MAX && random.gen_range(0..3) == 0) {
-            let ns = format!("shape{}.c{number}", random.gen_range(0..DBS));
-            let sharded = random.gen_bool(0.5);
+        if names.is_empty() || (names.len() < SHAPES_MAX && random.random_range(0..3) == 0) {
+            let ns = format!("shape{}.c{number}", random.random_range(0..DBS));
+            let sharded = random.random_bool(0.5);
             return Change::Create { ns, sharded };
         }
-        let ns = names[random.gen_range(0..names.len())].clone();
-        match random.gen_range(0..8) {
+        let ns = names[random.random_range(0..names.len())].clone();
+        match random.random_range(0..8) {
             0..3 => Change::Insert {
                 ns,
-                id: random.gen_range(-50..50) * 1000 + number as i64,
+                id: random.random_range(-50..50) * 1000 + number as i64,
             },
             3 => Change::Index { ns },
             4 => Change::Require { ns },

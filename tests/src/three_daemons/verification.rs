@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use headwater_model::Ts;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use serde_json::Value;
 
 use super::ThreeDaemons;
@@ -59,7 +59,7 @@ impl ThreeDaemons {
         &self,
         env: &TestEnvironment,
         source: &ReplicaSet,
-        random: &mut StdRng,
+        random: &mut SmallRng,
         count: usize,
     ) -> Result<()> {
         let points_in_time = verification::points_in_time(self.commands(), source, random, count, 50).await?;

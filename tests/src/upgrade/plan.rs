@@ -1,8 +1,8 @@
 //! The steps of a rolling upgrade, in random order, with everything that each run must test.
 
-use rand::Rng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 /// Number of daemons.
 pub const DAEMONS: usize = 3;
@@ -75,10 +75,10 @@ pub enum Step {
 /// Draws the steps of an upgrade. Each run has these: before the first daemon is upgraded, two instants are recorded and a
 /// snapshot is taken. With one and with two upgraded daemons, the replica set moves between the builds in both directions,
 /// after a drain and after a kill, and each build leads. Three restores continue after the daemon that began them has ended.
-pub fn draw(random: &mut StdRng) -> Vec<Step> {
+pub fn draw(random: &mut SmallRng) -> Vec<Step> {
     let mut order: Vec<usize> = (0..DAEMONS).collect();
     order.shuffle(random);
-    let (restoring_upgrade, restoring_moves) = (random.gen_range(0..DAEMONS), random.gen_range(1..DAEMONS));
+    let (restoring_upgrade, restoring_moves) = (random.random_range(0..DAEMONS), random.random_range(1..DAEMONS));
     let mut stages = vec![vec![Step::RecordInstant, Step::Snapshot, Step::RecordInstant]];
     for (upgraded, daemon) in order.into_iter().enumerate() {
         stages.push(vec![Step::Upgrade {
@@ -94,17 +94,17 @@ pub fn draw(random: &mut StdRng) -> Vec<Step> {
         });
     }
     for own_moment in [Step::UpgradeAgent, Step::UpgradeCommands] {
-        let stage = random.gen_range(0..stages.len());
+        let stage = random.random_range(0..stages.len());
         let stage = &mut stages[stage];
-        stage.insert(random.gen_range(0..=stage.len()), own_moment);
+        stage.insert(random.random_range(0..=stage.len()), own_moment);
     }
     stages.concat()
 }
 
 /// The steps while the builds are mixed.
-fn mixed(random: &mut StdRng, restoring: bool) -> Vec<Step> {
+fn mixed(random: &mut SmallRng, restoring: bool) -> Vec<Step> {
     let mut steps = vec![
-        Step::Kill(random.gen_range(0..DAEMONS)),
+        Step::Kill(random.random_range(0..DAEMONS)),
         Step::Snapshot,
         Step::RecordInstant,
         Step::Restore,
@@ -138,7 +138,7 @@ mod tests {
     fn every_plan_shows_what_each_must() {
         let mut orders = BTreeSet::new();
         for seed in 0..500 {
-            let steps = draw(&mut StdRng::seed_from_u64(seed));
+            let steps = draw(&mut SmallRng::seed_from_u64(seed));
             let upgraded: Vec<usize> = steps
                 .iter()
                 .filter_map(|step| match step {

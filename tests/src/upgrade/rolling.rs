@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -84,13 +84,13 @@ impl Promised {
 
 /// Runs the upgrade whose steps are drawn from `seed`.
 pub async fn run(env: &TestEnvironment, binaries: &Builds, seed: u64) -> Result<Tally> {
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     let steps = plan::draw(&mut random);
     let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(60)).await?;
     let churn = Churn::start(source.client(), seed, Duration::from_millis(100));
-    let encrypted = random.r#gen();
+    let encrypted = random.random();
     eprintln!(
         "the deployment is {}",
         if encrypted { "encrypted" } else { "not encrypted" }
@@ -144,7 +144,7 @@ impl Rolling<'_> {
         self.tally.count(event, self.upgraded());
     }
 
-    async fn take(&mut self, step: Step, random: &mut StdRng) -> Result<()> {
+    async fn take(&mut self, step: Step, random: &mut SmallRng) -> Result<()> {
         match step {
             Step::Upgrade { daemon, end, restoring } => {
                 if restoring {
@@ -210,7 +210,7 @@ impl Rolling<'_> {
                 Ok(())
             }
             Step::Restore => {
-                let instant = self.points_in_time[random.gen_range(0..self.points_in_time.len())];
+                let instant = self.points_in_time[random.random_range(0..self.points_in_time.len())];
                 verification::all_come_back(self.env, self.trio.commands(), &self.source, &[instant.at]).await?;
                 self.count(Event::RestoredMeanwhile);
                 Ok(())
@@ -291,7 +291,7 @@ impl Rolling<'_> {
         self.trio.require_running()
     }
 
-    async fn prove(&mut self, random: &mut StdRng) -> Result<()> {
+    async fn prove(&mut self, random: &mut SmallRng) -> Result<()> {
         self.trio.comes_back(self.env, &self.source).await?;
         let commands = self.trio.commands();
         for instant in &self.points_in_time {
@@ -301,7 +301,7 @@ impl Rolling<'_> {
         let snapshots = commands.json(&["snapshot", "list", "default"]).await?;
         let snapshots = snapshots.as_array().context("no list of snapshots")?;
         // Any of the snapshots, whichever build took it.
-        let snapshot = &snapshots[random.gen_range(0..snapshots.len())];
+        let snapshot = &snapshots[random.random_range(0..snapshots.len())];
         let id = snapshot["id"].as_str().context("a snapshot without an id")?;
         let at = verification::instant_of(snapshot).context("a snapshot without an instant")?;
         let target = verification::restored(self.env, commands, &format!("snapshot:{id}")).await?;
@@ -309,7 +309,7 @@ impl Rolling<'_> {
         // Reads and verifies every object that a snapshot or the oplog needs.
         let checked = commands.json(&["check", "default", "--data"]).await;
         checked.with_context(|| self.trio.logs())?;
-        refusal::old_build_is_refused(&mut self.trio, self.binaries, random.gen_range(0..DAEMONS)).await?;
+        refusal::old_build_is_refused(&mut self.trio, self.binaries, random.random_range(0..DAEMONS)).await?;
         self.tally.count(Event::OldRefused, DAEMONS);
         self.catches_up().await
     }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use mongodb::Client;
 use mongodb::options::UpdateModifications;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 
 use super::ddl::create_clustered;
 use super::documents::{
@@ -15,7 +15,7 @@ use super::series::create_series;
 use super::{ServerVersion, Writer};
 
 /// Inserts some documents into every ordinary collection.
-pub async fn fill(client: &Client, rng: &mut StdRng) -> Result<()> {
+pub async fn fill(client: &Client, rng: &mut SmallRng) -> Result<()> {
     for database in DATABASES {
         let capped = doc! { "create": CAPPED[0], "capped": true, "size": 8192 };
         for create in [capped, create_clustered(), create_series()] {
@@ -43,7 +43,9 @@ impl Writer {
     }
 
     pub(super) async fn insert(&mut self) -> Result<()> {
-        let documents: Vec<_> = (0..self.rng.gen_range(1..4)).map(|_| document(&mut self.rng)).collect();
+        let documents: Vec<_> = (0..self.rng.random_range(1..4))
+            .map(|_| document(&mut self.rng))
+            .collect();
         self.collection().insert_many(documents).ordered(false).await?;
         Ok(())
     }
@@ -58,9 +60,9 @@ impl Writer {
     }
 
     pub(super) async fn insert_capped(&mut self) -> Result<()> {
-        let name = CAPPED[self.rng.gen_range(0..CAPPED.len())];
+        let name = CAPPED[self.rng.random_range(0..CAPPED.len())];
         // These keys never repeat: on 4.4, a refused insert truncates a full capped collection without logging that.
-        let document = doc! { "_id": self.rng.r#gen::<i64>(), "n": self.rng.gen_range(0..9) };
+        let document = doc! { "_id": self.rng.random::<i64>(), "n": self.rng.random_range(0..9) };
         self.database()
             .collection::<Document>(name)
             .insert_one(document)
@@ -72,7 +74,7 @@ impl Writer {
         let collection = self.database().collection::<Document>(CLUSTERED);
         let document = document(&mut self.rng);
         let filter = doc! { "_id": document.get("_id") };
-        match self.rng.gen_range(0..3) {
+        match self.rng.random_range(0..3) {
             0 => {
                 collection.insert_one(document).await?;
             }
@@ -101,9 +103,9 @@ impl Writer {
     }
 
     pub(super) async fn update_many(&mut self) -> Result<()> {
-        let filter = doc! { "a": self.rng.gen_range(0..9) };
+        let filter = doc! { "a": self.rng.random_range(0..9) };
         let update = if self.chance(0.5) {
-            doc! { "$set": { "many": self.rng.gen_range(0..9) } }
+            doc! { "$set": { "many": self.rng.random_range(0..9) } }
         } else {
             doc! { "$inc": { "count": 1 } }
         };
@@ -149,7 +151,7 @@ impl Writer {
     }
 
     pub(super) async fn delete_many(&mut self) -> Result<()> {
-        let filter = doc! { "a": self.rng.gen_range(0..9), "count": { "$mod": [3, 0] } };
+        let filter = doc! { "a": self.rng.random_range(0..9), "count": { "$mod": [3, 0] } };
         self.collection().delete_many(filter).await?;
         Ok(())
     }
@@ -157,7 +159,7 @@ impl Writer {
     /// Operations that a user may write into the oplog with `applyOps`.
     pub(super) async fn apply_ops(&mut self) -> Result<()> {
         let namespace = format!("{}.{}", self.database().name(), self.collection_name());
-        let (by, number) = ("applyOps", self.rng.gen_range(0..9));
+        let (by, number) = ("applyOps", self.rng.random_range(0..9));
         // Up to 6.0 operators are logged as they are, and from 8.0 on as a delta. 7.0 takes only deltas.
         let update = if self.server == ServerVersion(7, 0) {
             doc! { "$v": 2, "diff": { "i": { "a": number, "by": by } } }
@@ -165,9 +167,9 @@ impl Writer {
             doc! { "$set": { "by": by, "o.p": number } }
         };
         let operations = vec![
-            doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020), "by": by } },
-            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.gen_range(0..60) }, "o": update },
-            doc! { "op": "d", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020) } },
+            doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.random_range(2000..2020), "by": by } },
+            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.random_range(0..60) }, "o": update },
+            doc! { "op": "d", "ns": &namespace, "o": { "_id": self.rng.random_range(2000..2020) } },
         ];
         self.client
             .database("admin")
@@ -178,8 +180,8 @@ impl Writer {
 
     /// One command with many documents, as import tools send.
     pub(super) async fn bulk(&mut self) -> Result<()> {
-        let start = self.rng.gen_range(10_000..1_000_000_i64) * 100;
-        let documents: Vec<_> = (0..self.rng.gen_range(10..60_i64))
+        let start = self.rng.random_range(10_000..1_000_000_i64) * 100;
+        let documents: Vec<_> = (0..self.rng.random_range(10..60_i64))
             .map(|number| {
                 let mut document = doc! { "_id": start + number };
                 document.extend(body(&mut self.rng));

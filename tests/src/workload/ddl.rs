@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use bson::{Document, doc};
 use mongodb::Database;
-use rand::Rng;
+use rand::RngExt;
 
 use super::documents::{CAPPED, CLUSTERED};
 use super::series::{SERIES, create_series};
@@ -50,7 +50,7 @@ impl Writer {
                 doc! { "convertToCapped": CAPPED[2], "size": 16_384 }
             }
             Kind::View => self.view(from),
-            Kind::DropCapped => doc! { "drop": CAPPED[self.rng.gen_range(0..CAPPED.len())] },
+            Kind::DropCapped => doc! { "drop": CAPPED[self.rng.random_range(0..CAPPED.len())] },
             Kind::DropDatabase => doc! { "dropDatabase": 1 },
             other => bail!("{other:?} is no DDL"),
         };
@@ -74,10 +74,10 @@ impl Writer {
     }
 
     fn create_capped(&mut self) -> Document {
-        let name = CAPPED[self.rng.gen_range(0..2)];
+        let name = CAPPED[self.rng.random_range(0..2)];
         let mut command = doc! { "create": name, "capped": true, "size": 8192 };
         if name == "ring.small" {
-            command.insert("max", self.rng.gen_range(3..30));
+            command.insert("max", self.rng.random_range(3..30));
         }
         command
     }
@@ -91,7 +91,7 @@ impl Writer {
 
     fn create(&mut self, name: &str) -> Document {
         let mut command = doc! { "create": name };
-        match self.rng.gen_range(0..4) {
+        match self.rng.random_range(0..4) {
             0 => command.insert("collation", doc! { "locale": "en", "strength": 2 }),
             1 => command.insert("validator", doc! { "never": { "$exists": false } }),
             2 => command.insert(
@@ -107,13 +107,13 @@ impl Writer {
         if self.chance(0.1) {
             "*".to_owned()
         } else {
-            format!("index {}", self.rng.gen_range(0..5))
+            format!("index {}", self.rng.random_range(0..5))
         }
     }
 
     fn index(&mut self) -> Document {
-        let mut index = doc! { "name": format!("index {}", self.rng.gen_range(0..5)) };
-        index.extend(match self.rng.gen_range(0..7) {
+        let mut index = doc! { "name": format!("index {}", self.rng.random_range(0..5)) };
+        index.extend(match self.rng.random_range(0..7) {
             0 => doc! { "key": { "a": 1, "o.p": -1 } },
             1 => doc! { "key": { "count": 1 }, "sparse": true },
             2 => doc! { "key": { "a": 1 }, "partialFilterExpression": { "a": { "$gt": 3 } } },
@@ -146,7 +146,7 @@ impl Writer {
 
     fn coll_mod(&mut self, collection: &str) -> Document {
         let mut command = doc! { "collMod": collection };
-        match self.rng.gen_range(0..5) {
+        match self.rng.random_range(0..5) {
             0 => command.insert("validator", doc! { "never": { "$exists": false } }),
             1 => command.insert("validator", doc! {}),
             2 => command.insert("validationLevel", "moderate"),
@@ -160,8 +160,8 @@ impl Writer {
     }
 
     fn view(&mut self, on: &str) -> Document {
-        let name = format!("view {}", self.rng.gen_range(0..3));
-        match self.rng.gen_range(0..3) {
+        let name = format!("view {}", self.rng.random_range(0..3));
+        match self.rng.random_range(0..3) {
             0 => doc! { "create": name, "viewOn": on, "pipeline": [{ "$match": { "a": { "$gt": 1 } } }] },
             1 => doc! { "collMod": name, "viewOn": on, "pipeline": [{ "$project": { "o": 0 } }] },
             _ => doc! { "drop": name },

@@ -3,9 +3,9 @@
 use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, Document, RawDocumentBuf, Regex, Timestamp, doc};
-use rand::Rng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 
 /// Databases that the workload writes to.
 pub const DATABASES: [&str; 3] = ["shop", "Lager-2", "übung"];
@@ -24,9 +24,9 @@ pub const CAPPED: [&str; 3] = ["ring", "ring.small", "ring.converted"];
 pub const CLUSTERED: &str = "clustered";
 
 /// One of a few hundred keys, so that writers use the same ones. It has any type that a key may have.
-pub fn id(rng: &mut StdRng) -> Bson {
-    let number = rng.gen_range(0..60_i32);
-    match rng.gen_range(0..24) {
+pub fn id(rng: &mut SmallRng) -> Bson {
+    let number = rng.random_range(0..60_i32);
+    match rng.random_range(0..24) {
         0..8 => Bson::Int32(number),
         8 => Bson::Int64(number.into()),
         9 => Bson::Double(number.into()),
@@ -67,14 +67,14 @@ pub fn id(rng: &mut StdRng) -> Bson {
 }
 
 /// A value of any type, sometimes deeply nested or long.
-pub fn value(rng: &mut StdRng) -> Bson {
-    match rng.gen_range(0..20) {
-        0..6 => Bson::Int32(rng.gen_range(-9..99)),
-        6 => Bson::Int64(rng.r#gen()),
-        7 => Bson::Double(rng.r#gen()),
-        8..11 => Bson::String("x".repeat(rng.gen_range(0..80))),
-        11 => Bson::Array((0..rng.gen_range(0..5)).map(Bson::Int32).collect()),
-        12 => Bson::Document(doc! { "p": rng.gen_range(0..9), "q": [1, 2, { "z": 1 }] }),
+pub fn value(rng: &mut SmallRng) -> Bson {
+    match rng.random_range(0..20) {
+        0..6 => Bson::Int32(rng.random_range(-9..99)),
+        6 => Bson::Int64(rng.random()),
+        7 => Bson::Double(rng.random()),
+        8..11 => Bson::String("x".repeat(rng.random_range(0..80))),
+        11 => Bson::Array((0..rng.random_range(0..5)).map(Bson::Int32).collect()),
+        12 => Bson::Document(doc! { "p": rng.random_range(0..9), "q": [1, 2, { "z": 1 }] }),
         13 => Bson::Document(doc! {}),
         14 => Bson::Array(vec![]),
         15 => Bson::RegularExpression(Regex {
@@ -89,29 +89,29 @@ pub fn value(rng: &mut StdRng) -> Bson {
 }
 
 /// A document without a key.
-pub fn body(rng: &mut StdRng) -> Document {
+pub fn body(rng: &mut SmallRng) -> Document {
     let mut body = doc! {
-        "a": rng.gen_range(0..9),
-        "o": { "p": rng.gen_range(0..9), "q": [1, 2, { "z": 1 }], "": { "": 1 } },
-        "arr": (0..rng.gen_range(0..5)).map(Bson::Int32).collect::<Vec<_>>(),
-        "s": "x".repeat(rng.gen_range(0..80)),
+        "a": rng.random_range(0..9),
+        "o": { "p": rng.random_range(0..9), "q": [1, 2, { "z": 1 }], "": { "": 1 } },
+        "arr": (0..rng.random_range(0..5)).map(Bson::Int32).collect::<Vec<_>>(),
+        "s": "x".repeat(rng.random_range(0..80)),
     };
     for name in ["v", "0", "Ω"] {
-        if rng.gen_bool(0.3) {
+        if rng.random_bool(0.3) {
             body.insert(name, value(rng));
         }
     }
-    if rng.gen_bool(0.01) {
-        body.insert("long", "lorem ".repeat(rng.gen_range(1000..40_000)));
+    if rng.random_bool(0.01) {
+        body.insert("long", "lorem ".repeat(rng.random_range(1000..40_000)));
     }
     body
 }
 
 /// A document with a key, which is not always the first field.
-pub fn document(rng: &mut StdRng) -> Document {
+pub fn document(rng: &mut SmallRng) -> Document {
     let key = id(rng);
     let body = body(rng);
-    if rng.gen_bool(0.1) {
+    if rng.random_bool(0.1) {
         let mut document = body;
         document.insert("_id", key);
         return document;
@@ -122,9 +122,9 @@ pub fn document(rng: &mut StdRng) -> Document {
 }
 
 /// A document with a duplicate field, and with names that look like operators and paths.
-pub fn odd_document(rng: &mut StdRng) -> RawDocumentBuf {
+pub fn odd_document(rng: &mut SmallRng) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
-    document.append(bson::cstr!("_id"), rng.gen_range(1000..1060_i32));
+    document.append(bson::cstr!("_id"), rng.random_range(1000..1060_i32));
     document.append(bson::cstr!("twice"), 1_i32);
     document.append(bson::cstr!("twice"), 2_i32);
     document.append(bson::cstr!(""), "no name");
@@ -134,8 +134,8 @@ pub fn odd_document(rng: &mut StdRng) -> RawDocumentBuf {
 }
 
 /// An update with operators or a pipeline, but no replacement.
-pub fn modifiers(rng: &mut StdRng) -> Document {
-    let n = rng.gen_range(0..99);
+pub fn modifiers(rng: &mut SmallRng) -> Document {
+    let n = rng.random_range(0..99);
     let updates = [
         doc! { "$set": { "a": n } },
         doc! { "$set": { "v": value(rng), "new.deep.path": n } },
@@ -165,7 +165,7 @@ pub fn modifiers(rng: &mut StdRng) -> Document {
 }
 
 /// An aggregation pipeline as an update.
-pub fn pipeline(rng: &mut StdRng) -> Vec<Document> {
+pub fn pipeline(rng: &mut SmallRng) -> Vec<Document> {
     let pipelines = [
         vec![doc! { "$set": { "a": { "$add": [1, { "$ifNull": ["$count", 0] }] } } }],
         vec![doc! { "$unset": ["o.p", "v"] }],

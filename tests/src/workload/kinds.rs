@@ -1,7 +1,7 @@
 //! The kinds of operations: how often each is drawn, which writer may run it, and what it does.
 
 use anyhow::Result;
-use rand::seq::SliceRandom;
+use rand::seq::IndexedRandom;
 
 use super::{ServerVersion, Writer};
 

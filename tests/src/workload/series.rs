@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bson::{DateTime, Document, doc};
-use rand::Rng;
+use rand::RngExt;
 
 use super::Writer;
 
@@ -23,7 +23,7 @@ impl Writer {
             let names = database.list_collection_names().await?;
             ensure!(names.iter().any(|name| name == SERIES), "the series is dropped");
         }
-        let measurements: Vec<_> = (0..self.rng.gen_range(1..6)).map(|_| self.measurement()).collect();
+        let measurements: Vec<_> = (0..self.rng.random_range(1..6)).map(|_| self.measurement()).collect();
         database
             .collection::<Document>(SERIES)
             .insert_many(measurements)
@@ -32,7 +32,7 @@ impl Writer {
     }
 
     fn measurement(&mut self) -> Document {
-        let at = DateTime::from_millis(1_790_000_000_000 + self.rng.gen_range(0..100_000_000));
-        doc! { "at": at, "station": self.rng.gen_range(0..3), "t": self.rng.r#gen::<f64>(), "note": "dry" }
+        let at = DateTime::from_millis(1_790_000_000_000 + self.rng.random_range(0..100_000_000));
+        doc! { "at": at, "station": self.rng.random_range(0..3), "t": self.rng.random::<f64>(), "note": "dry" }
     }
 }

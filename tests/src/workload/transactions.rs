@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use bson::{Document, doc};
 use mongodb::ClientSession;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Writer;
 use super::documents::{document, id, modifiers};
@@ -33,11 +33,11 @@ impl Writer {
 
     async fn statements(&mut self, session: &mut ClientSession) -> Result<()> {
         session.start_transaction().await?;
-        for _ in 0..self.rng.gen_range(1..9) {
+        for _ in 0..self.rng.random_range(1..9) {
             let name = self.collection_name();
             let collection = self.database().collection::<Document>(name);
             let filter = doc! { "_id": id(&mut self.rng) };
-            match self.rng.gen_range(0..10) {
+            match self.rng.random_range(0..10) {
                 0..4 => {
                     collection
                         .insert_one(document(&mut self.rng))
@@ -74,7 +74,7 @@ impl Writer {
                 return Err(error);
             }
         };
-        tokio::time::sleep(Duration::from_millis(self.rng.gen_range(0..200))).await;
+        tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..200))).await;
         // The driver does not support prepared transactions, so the decision is sent as a command.
         let command = if commits {
             doc! { "commitTransaction": 1, "commitTimestamp": time }

@@ -12,8 +12,8 @@ use headwater_tests::sharded::Cluster;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{Ended, Headwater, LogWatch, TestEnvironment};
 use mongodb::Client;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 
 use crate::setup::case::{Case, count, fill, names, note, run, says};
 
@@ -43,7 +43,7 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
     const NOISE: usize = 1 << 20;
     let noise = || {
         let mut bytes = vec![0; NOISE];
-        rand::thread_rng().fill_bytes(&mut bytes);
+        rand::rng().fill_bytes(&mut bytes);
         doc! { "noise": bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes } }
     };
     let case = Case::new().await?;
@@ -240,11 +240,11 @@ async fn collections_of_every_kind_enter_whole_under_load_and_despite_a_kill() -
 
     let is_over = Cell::new(false);
     let application = async {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = SmallRng::seed_from_u64(1);
         for n in (DOCUMENTS..).take_while(|_| !is_over.get()) {
             let name = kinds[n as usize % kinds.len()].0;
             let mut some =
-                |count| doc! { "_id": { "$in": Vec::from_iter((0..count).map(|_| id(random.gen_range(0..n)))) } };
+                |count| doc! { "_id": { "$in": Vec::from_iter((0..count).map(|_| id(random.random_range(0..n)))) } };
             collection(name).insert_one(document(n)).await?;
             if name != "series" {
                 collection(name)

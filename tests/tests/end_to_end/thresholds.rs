@@ -8,23 +8,23 @@ use bson::{Document, doc};
 use headwater_model::limits::thresholds::OF_PROCESSES;
 use headwater_tests::verification::{compare, instants_come_back, until_complete, until_stored};
 use headwater_tests::{Headwater, Mongod, ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use crate::follow::setup::{command, contents_of, follow};
 use crate::setup::case::{run, says, server};
 
 /// Most are small, and some are a hundred times as large.
-fn mixed_documents(count: i64, random: &mut StdRng) -> Vec<Document> {
+fn mixed_documents(count: i64, random: &mut SmallRng) -> Vec<Document> {
     let document = |n| {
-        let length = 1 << random.gen_range(2..12);
-        doc! { "_id": random.r#gen::<i64>(), "n": n, "text": "x".repeat(length) }
+        let length = 1 << random.random_range(2..12);
+        doc! { "_id": random.random::<i64>(), "n": n, "text": "x".repeat(length) }
     };
     (0..count).map(document).collect()
 }
 
-async fn fill(source: &ReplicaSet, random: &mut StdRng) -> Result<()> {
+async fn fill(source: &ReplicaSet, random: &mut SmallRng) -> Result<()> {
     let client = source.client();
     let mixed = client.database("mixed");
     run(
@@ -109,12 +109,12 @@ async fn back_up_patched_source(env: &TestEnvironment, headwater: &Headwater) ->
     says(&command(headwater, "verify source patched --full").await?, 0, &[])
 }
 
-async fn kill_both(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {
-    tokio::time::sleep(Duration::from_millis(random.gen_range(100..900))).await;
+async fn kill_both(headwater: &mut Headwater, random: &mut SmallRng) -> Result<()> {
+    tokio::time::sleep(Duration::from_millis(random.random_range(100..900))).await;
     headwater.daemon()?.kill()?;
     headwater.start_daemon().await?;
 
-    tokio::time::sleep(Duration::from_millis(random.gen_range(100..900))).await;
+    tokio::time::sleep(Duration::from_millis(random.random_range(100..900))).await;
     headwater.agent()?.kill()?;
     headwater.start_agent().await
 }
@@ -122,7 +122,7 @@ async fn kill_both(headwater: &mut Headwater, random: &mut StdRng) -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn every_target_equals_the_source_beyond_every_threshold() -> Result<()> {
     let seed = std::env::var("HEADWATER_SEED").map_or(Ok(1), |seed| seed.parse())?;
-    let random = &mut StdRng::seed_from_u64(seed);
+    let random = &mut SmallRng::seed_from_u64(seed);
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let standby = env.replica_set(server(source.release())).await?;

@@ -1,7 +1,7 @@
 //! Today's types can hold everything that format 1 can, and whatever they can hold beyond that does not fit into it.
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::{Shape, read, write};
@@ -14,20 +14,22 @@ use crate::raft::wire::{Answer, AppendAnswer, AppendCall, ImageCall, SubmitAnswe
 use crate::state::State;
 
 /// Bytes of any value of a shape. Lists and maps have one element at most: more would have to be in order.
-fn any(shape: &Shape, rng: &mut StdRng, out: &mut Vec<u8>) {
+fn any(shape: &Shape, rng: &mut SmallRng, out: &mut Vec<u8>) {
     match shape {
         Shape::Unit => {}
-        Shape::Bool => out.push(rng.gen_range(0..2)),
-        Shape::U8 | Shape::U16 | Shape::U32 | Shape::U64 | Shape::I16 | Shape::I64 => out.push(rng.gen_range(0..251)),
+        Shape::Bool => out.push(rng.random_range(0..2)),
+        Shape::U8 | Shape::U16 | Shape::U32 | Shape::U64 | Shape::I16 | Shape::I64 => {
+            out.push(rng.random_range(0..251))
+        }
         Shape::Str => out.extend(b"\x100707070707070707"),
         Shape::ReplicaSetId => out.extend(b"\x08shop/rs0"),
         Shape::Option(inner) | Shape::List(inner) => {
-            let some = rng.gen_range(0..2);
+            let some = rng.random_range(0..2);
             out.push(some);
             (0..some).for_each(|_| any(inner, rng, out));
         }
         Shape::Map(key, value) => {
-            let some = rng.gen_range(0..2);
+            let some = rng.random_range(0..2);
             out.push(some);
             (0..some).for_each(|_| [key, value].iter().for_each(|shape| any(shape, rng, out)));
         }
@@ -35,7 +37,7 @@ fn any(shape: &Shape, rng: &mut StdRng, out: &mut Vec<u8>) {
         Shape::Tuple(elements) => elements.iter().for_each(|element| any(element, rng, out)),
         Shape::Struct(fields) => fields.iter().for_each(|(_, field)| any(field, rng, out)),
         Shape::Enum(variants) => {
-            let number = rng.gen_range(0..variants.len());
+            let number = rng.random_range(0..variants.len());
             out.push(number as u8);
             any(variants[number].1, rng, out);
         }
@@ -46,7 +48,7 @@ fn any(shape: &Shape, rng: &mut StdRng, out: &mut Vec<u8>) {
 fn holds_everything<T: Stored>() {
     for seed in 0..2000 {
         let mut bytes = Vec::new();
-        any(T::SHAPE, &mut StdRng::seed_from_u64(seed), &mut bytes);
+        any(T::SHAPE, &mut SmallRng::seed_from_u64(seed), &mut bytes);
         let value: T = read(T::SHAPE, &bytes).unwrap_or_else(|error| panic!("{} {seed}: {error}", T::WHAT));
         assert_eq!(write(T::SHAPE, &value).unwrap(), bytes, "{} {seed}", T::WHAT);
         // Bincode encodes today's type to the same bytes as its frozen shape.

@@ -14,7 +14,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -59,12 +58,7 @@ pub fn slice_age(asked_ms: Option<u64>) -> Duration {
 }
 
 /// Reads entries after `after` until the stream ends. Runs go to `out`; when it is full, reading waits.
-pub async fn run(
-    ctx: &StreamContext,
-    after: Optime,
-    slice_age: Duration,
-    out: mpsc::Sender<Run>,
-) -> Result<Infallible, Stop> {
+pub async fn run(ctx: &StreamContext, after: Optime, slice_age: Duration, out: mpsc::Sender<Run>) -> Result<!, Stop> {
     let mut reader = Reader {
         ctx,
         last: after,
@@ -88,7 +82,7 @@ pub async fn run(
 
 /// Reads from one server after the other, until an error ends the stream. Wherever this is dropped, `reader` has every entry that
 /// was read and not handed on.
-async fn keep_reading(reader: &mut Reader<'_>) -> Result<Infallible, Stop> {
+async fn keep_reading(reader: &mut Reader<'_>) -> Result<!, Stop> {
     let ctx = reader.ctx;
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut primary_first = false;

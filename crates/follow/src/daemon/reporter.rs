@@ -1,6 +1,5 @@
 //! Writes the state of a follower to the control state.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,11 +78,11 @@ impl Reporter {
         tokio::select! {
             biased;
             outcome = work => outcome,
-            never = self.report_regularly() => match never {},
+            never = self.report_regularly() => never,
         }
     }
 
-    async fn report_regularly(&self) -> Infallible {
+    async fn report_regularly(&self) -> ! {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             // A lost report does no harm, since the next one follows soon.

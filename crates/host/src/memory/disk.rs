@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, ready};
 use parking_lot::{Mutex, MutexGuard};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::kv::{self, Pair};
 use crate::{Kv, KvError, Op};
@@ -56,7 +56,7 @@ impl MemoryDisk {
     /// every [`MemoryKv`] opened before stops working.
     pub fn crash(&self, seed: u64) {
         let mut contents = self.contents();
-        let survivors = StdRng::seed_from_u64(seed).gen_range(0..=contents.unflushed.len());
+        let survivors = SmallRng::seed_from_u64(seed).random_range(0..=contents.unflushed.len());
         make_durable(&mut contents, survivors);
 
         contents.unflushed.clear();

@@ -1,7 +1,7 @@
 //! The system's entropy.
 
-use rand::RngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use crate::Entropy;
 
@@ -11,7 +11,7 @@ pub struct OsEntropy;
 
 impl Entropy for OsEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        if let Err(error) = OsRng.try_fill_bytes(bytes) {
+        if let Err(error) = SysRng.try_fill_bytes(bytes) {
             // Guessable keys or ids would be worse than a process that ends.
             tracing::error!(%error, "the system provides no random numbers");
             std::process::abort();

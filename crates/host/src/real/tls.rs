@@ -19,7 +19,15 @@ pub type Secured = tokio_rustls::server::TlsStream<TcpStream>;
 pub fn use_ring() {
     // An error means that a provider is set already: by an earlier call, or by a program that embeds this one, whose
     // choice then counts.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = ring_provider().install_default();
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the driver of MongoDB uses it, and aws-lc would be a second library"
+)]
+fn ring_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 /// Why a certificate or key cannot be used. Never quotes the files.
@@ -152,7 +160,7 @@ fn config(cert: &Path, key: &Path, pems: &Pems) -> Result<Arc<ServerConfig>, Tls
         path: cert.to_owned(),
         reason: error.to_string(),
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(ring_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unfit)?

@@ -2,7 +2,7 @@
 
 use headwater_oplog::raw::kind;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, ToSpan, Zoned};
+use jiff::{Timestamp, ToSpan, ZonedDateTime};
 
 use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
 use crate::owned::Value;
@@ -29,14 +29,14 @@ fn out_of_range(_: jiff::Error) -> QueryError {
 }
 
 /// A date in a time zone, or in UTC if that is missing.
-pub fn in_time_zone(date: &Value, zone: &Value) -> Result<Zoned> {
+pub fn in_time_zone(date: &Value, zone: &Value) -> Result<ZonedDateTime> {
     let zone = if zone.is_missing() {
         TimeZone::UTC
     } else {
         time_zone(zone.text()?)?
     };
     let timestamp = Timestamp::from_millisecond(milliseconds(date)?).map_err(out_of_range)?;
-    Ok(timestamp.to_zoned(zone))
+    Ok(timestamp.to_zoned_datetime(zone))
 }
 
 /// Parses an offset such as `+01`, `-0130` or `+01:30`.
@@ -71,7 +71,7 @@ fn has_null(arguments: &[Value]) -> bool {
 }
 
 /// An operator such as `$year`, whose arguments are a date and an optional time zone.
-pub fn part(arguments: &[Value], part: fn(&Zoned) -> i16) -> Result<Value> {
+pub fn part(arguments: &[Value], part: fn(&ZonedDateTime) -> i16) -> Result<Value> {
     if has_null(arguments) {
         return Ok(Value::null());
     }
@@ -114,7 +114,7 @@ fn default_format(zone: &Value, context: &Context) -> Result<&'static str> {
     })
 }
 
-pub fn format_date(time: &Zoned, format: &str) -> Result<Value> {
+pub fn format_date(time: &ZonedDateTime, format: &str) -> Result<Value> {
     let mut text = String::new();
     let mut characters = format.chars();
     while let Some(character) = characters.next() {
@@ -209,7 +209,7 @@ fn fixed_length_ms(unit: &str) -> Option<i64> {
 }
 
 fn start_of_day_ms(day: jiff::civil::Date, zone: &TimeZone) -> Result<i64> {
-    let start = day.to_zoned(zone.clone()).map_err(out_of_range)?;
+    let start = day.to_zoned_datetime(zone.clone()).map_err(out_of_range)?;
     Ok(start.timestamp().as_millisecond())
 }
 

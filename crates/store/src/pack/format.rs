@@ -156,10 +156,8 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
         return Err(PackError::Checksum);
     }
 
-    let entries = end[index..tail]
-        .chunks_exact(ENTRY)
-        .map(read_entry)
-        .collect::<Option<Vec<_>>>();
+    let (entries, _) = end[index..tail].as_chunks::<ENTRY>();
+    let entries = entries.iter().map(read_entry).collect::<Option<Vec<_>>>();
     let entries = entries.ok_or(PackError::NotAPack("its index cannot be read"))?;
 
     let mut at = OPENING.len() as u64;
@@ -175,7 +173,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
     Ok(PackIndex::Index(entries))
 }
 
-fn read_entry(bytes: &[u8]) -> Option<Entry> {
+fn read_entry(bytes: &[u8; ENTRY]) -> Option<Entry> {
     Some(Entry {
         id: BlockId::from_slice(bytes.get(..32)?)?,
         offset: u32_at(bytes, 32)?,

@@ -33,8 +33,8 @@ use futures::TryStreamExt;
 use headwater_model::Ts;
 use headwater_tests::corpus::{self, CorpusSpec, Shape};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents, usage};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use report::{memory, now, row, title, ts, until_status};
@@ -183,7 +183,7 @@ async fn protected(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwat
 }
 
 async fn snapshots(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
-    let mut random = StdRng::seed_from_u64(7);
+    let mut random = SmallRng::seed_from_u64(7);
     for percent in [0, 1, 10] {
         let changed = change(source, percent, &mut random).await?;
         until_stored(headwater, source.mark("changed").await?).await?;
@@ -218,7 +218,7 @@ async fn snapshot(headwater: &Headwater, after: &str, changed: u64) -> Result<()
 }
 
 /// Inserts copies of documents of the largest collection with new `_id`s, and returns their size in bytes.
-async fn append(source: &ReplicaSet, percent: u64, random: &mut StdRng) -> Result<u64> {
+async fn append(source: &ReplicaSet, percent: u64, random: &mut SmallRng) -> Result<u64> {
     let collection = largest(source).await?;
     let into = collection.clone_with_type::<RawDocumentBuf>();
     let count = collection.estimated_document_count().await? * percent / 100;
@@ -226,7 +226,7 @@ async fn append(source: &ReplicaSet, percent: u64, random: &mut StdRng) -> Resul
     let (mut bytes, mut batch) = (0, Vec::new());
     while let Some(mut document) = found.try_next().await? {
         document.insert("_id", bson::oid::ObjectId::new());
-        document.insert("appended", random.r#gen::<i32>());
+        document.insert("appended", random.random::<i32>());
         let document = RawDocumentBuf::try_from(&document)?;
         bytes += document.as_bytes().len() as u64;
         batch.push(document);
@@ -310,7 +310,7 @@ async fn largest(source: &ReplicaSet) -> Result<mongodb::Collection<Document>> {
 }
 
 /// Changes some percent of the documents of the largest collection, and returns the size of the changed documents in bytes.
-async fn change(source: &ReplicaSet, percent: u32, random: &mut StdRng) -> Result<u64> {
+async fn change(source: &ReplicaSet, percent: u32, random: &mut SmallRng) -> Result<u64> {
     let collection = largest(source).await?;
     if percent == 0 {
         return Ok(0);
@@ -322,12 +322,15 @@ async fn change(source: &ReplicaSet, percent: u32, random: &mut StdRng) -> Resul
         .try_collect()
         .await?;
     let mut bytes = 0;
-    let chosen: Vec<_> = ids.into_iter().filter(|_| random.gen_range(0..100) < percent).collect();
+    let chosen: Vec<_> = ids
+        .into_iter()
+        .filter(|_| random.random_range(0..100) < percent)
+        .collect();
     for some in chosen.chunks(1000) {
         let ids: Vec<_> = some.iter().filter_map(|d| d.get("_id").cloned()).collect();
         let filter = doc! { "_id": { "$in": ids } };
         collection
-            .update_many(filter.clone(), doc! { "$set": { "changed": random.r#gen::<i32>() } })
+            .update_many(filter.clone(), doc! { "$set": { "changed": random.random::<i32>() } })
             .await?;
         let changed: Vec<RawDocumentBuf> = collection.clone_with_type().find(filter).await?.try_collect().await?;
         bytes += changed.iter().map(|d| d.as_bytes().len() as u64).sum::<u64>();

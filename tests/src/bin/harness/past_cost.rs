@@ -12,7 +12,7 @@ use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, usage};
 use mongodb::{Collection, Database};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::{SliceRandom, index};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -69,7 +69,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
 struct Writer {
     database: Database,
     customers: u64,
-    random: StdRng,
+    random: SmallRng,
     /// The position of each batch, with the customers in which it set `batch` to its own number.
     batches: Vec<(Ts, Vec<i64>)>,
 }
@@ -98,7 +98,7 @@ impl Bench {
         let mut writer = Writer {
             database: self.source.client().database(corpus::DATABASE),
             customers: self.count,
-            random: StdRng::seed_from_u64(1),
+            random: SmallRng::seed_from_u64(1),
             batches: Vec::new(),
         };
         writer.write(batches).await?;

@@ -11,8 +11,8 @@ use headwater_tests::bank::{Bank, Business, observe};
 use headwater_tests::headwater::Headwater;
 use headwater_tests::sharded::{Cluster, Shared};
 use headwater_tests::{TestEnvironment, ThreeDaemons};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 const ACCOUNTS_EACH: i64 = 60;
@@ -65,12 +65,12 @@ async fn measure(rounds: usize, shards: usize) -> Result<()> {
 
 /// The periods of checkpoints, and those of shams.
 async fn spans(headwater: &Headwater, rounds: usize) -> Result<(Vec<Span>, Vec<Span>)> {
-    let mut random = StdRng::seed_from_u64(7);
+    let mut random = SmallRng::seed_from_u64(7);
     let (mut checkpoints, mut shams) = (Vec::new(), Vec::new());
     let mut last = Duration::from_secs(1);
     for _ in 0..rounds {
-        sleep(Duration::from_millis(random.gen_range(500..1500))).await;
-        if random.gen_bool(0.5) {
+        sleep(Duration::from_millis(random.random_range(500..1500))).await;
+        if random.random_bool(0.5) {
             let (id, asked) = observe::ask(headwater).await?;
             if let Err(why) = observe::outcome(headwater, &id).await? {
                 eprintln!("{why}");

@@ -14,7 +14,7 @@ use headwater_host::Host;
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::Objects;
 use headwater_tests::{ReplicaSetSpec, S3, TestEnvironment};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,7 +28,7 @@ const DOCUMENT_BYTES: usize = 256 << 10;
 pub async fn run(arguments: &[String]) -> Result<()> {
     let rounds = arguments.first().map_or(Ok(6), |text| text.parse()).context("rounds")?;
     let mut bytes = vec![0; OBJECT_BYTES];
-    StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
+    SmallRng::seed_from_u64(1).fill_bytes(&mut bytes);
     let bytes = Bytes::from(bytes);
     let env = TestEnvironment::new().await?;
     println!("| store | put, raw | put, ours | ratio | get, raw | get, ours | ratio | one block of 64 KiB |");

@@ -6,7 +6,7 @@ use headwater_tests::divergence::finds_nothing;
 use headwater_tests::verification::{comes_back, until_complete};
 use headwater_tests::{ReplicaSetSpec, TestEnvironment, is_long_run};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 /// The seeds. `HEADWATER_SEED` selects another one; the long run has several.
 fn seeds() -> Result<Vec<u64>> {
@@ -21,7 +21,7 @@ fn seeds() -> Result<Vec<u64>> {
 async fn whatever_the_server_takes_as_a_definition_comes_back() -> Result<()> {
     for seed in seeds()? {
         eprintln!("HEADWATER_SEED={seed}");
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(seed);
         let env = TestEnvironment::new().await?;
         let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
         // Some definitions are copied by the initial sync, others come through the oplog, which also changes both.

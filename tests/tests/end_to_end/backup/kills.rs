@@ -14,8 +14,8 @@ use headwater_tests::verification::{
 use headwater_tests::{
     Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, SlowLink, TestEnvironment, Workload, WorkloadSpec,
 };
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::setup::fail_point::FailPoint;
 
@@ -60,7 +60,7 @@ const fn aim(victim: Victim, begins: &'static str, ends: &'static str, within_ms
 struct Stage<'a> {
     headwater: Headwater,
     source: &'a ReplicaSet,
-    random: StdRng,
+    random: SmallRng,
 }
 
 impl<'a> Stage<'a> {
@@ -73,7 +73,7 @@ impl<'a> Stage<'a> {
         Ok(Stage {
             headwater,
             source,
-            random: StdRng::seed_from_u64(seed),
+            random: SmallRng::seed_from_u64(seed),
         })
     }
 
@@ -103,7 +103,7 @@ impl<'a> Stage<'a> {
     /// Like [`Stage::strike`], without the restart.
     async fn kill(&mut self, watch: &mut LogWatch, aim: Aim) -> Result<bool> {
         watch.until_logged(aim.begins).await?;
-        tokio::time::sleep(Duration::from_millis(self.random.gen_range(0..=aim.within_ms))).await;
+        tokio::time::sleep(Duration::from_millis(self.random.random_range(0..=aim.within_ms))).await;
         match aim.victim {
             Victim::Daemon | Victim::Both => self.headwater.daemon()?.kill()?,
             Victim::Agent => self.headwater.agent()?.kill()?,

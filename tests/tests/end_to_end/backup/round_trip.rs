@@ -8,8 +8,8 @@ use headwater_tests::verification::{compare, instants_come_back, until_complete,
 use headwater_tests::{
     Headwater, LogWatch, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, is_long_run,
 };
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use xtask::mongod::default_release;
 
@@ -26,7 +26,7 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool, points_i
         .json(&["deployment", "add", "default", "--uri", &source.uri()])
         .await?;
     headwater.start_agent().await?;
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     if mishaps {
         for _ in 0..6 {
             mishap(&mut headwater, &mut random).await?;
@@ -59,9 +59,9 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool, points_i
     instants_come_back(&env, &headwater, &source, &mut random, points_in_time).await
 }
 
-async fn mishap(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {
-    tokio::time::sleep(Duration::from_millis(random.gen_range(100..900))).await;
-    if random.gen_bool(0.5) {
+async fn mishap(headwater: &mut Headwater, random: &mut SmallRng) -> Result<()> {
+    tokio::time::sleep(Duration::from_millis(random.random_range(100..900))).await;
+    if random.random_bool(0.5) {
         headwater.daemon()?.kill()?;
         headwater.start_daemon().await
     } else {

@@ -7,7 +7,7 @@ use headwater_tests::verification::compare;
 use headwater_tests::{Headwater, Mongod};
 use mongodb::Client;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 use super::shop::{ORDERS, after_a_crash, commands, pasted, protected, require_same, validate, written};
 use crate::setup::case::{Case, count, json, login, mode, names, run, says, server};
@@ -193,7 +193,7 @@ async fn a_part_comes_from_the_store(mut case: Case, release: &str) -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test for a data directory"]
 async fn generated_definitions_come_back_in_a_directory() -> Result<()> {
-    let (case, mut rng) = (Case::new().await?, StdRng::seed_from_u64(1));
+    let (case, mut rng) = (Case::new().await?, SmallRng::seed_from_u64(1));
     define(case.source.client(), &mut rng, 0, 40, Kinds::All).await?;
     case.protect().await?;
     define(case.source.client(), &mut rng, 1, 40, Kinds::All).await?;

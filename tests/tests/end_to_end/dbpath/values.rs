@@ -2,9 +2,9 @@
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, Decimal128, Document, Timestamp};
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 
 const RARE: &str = r#"{all: [null, true, false, undefined, MinKey, MaxKey, /a/, /^a/im, {$symbol: 'a'}, {$code: 'a\0b'},
     {$code: 'a', $scope: {a: 'A', b: 1.0}}, {$dbPointer: {$ref: 'd.c', $id: {$oid: '000000000000000000000001'}}},
@@ -13,7 +13,7 @@ const RARE: &str = r#"{all: [null, true, false, undefined, MinKey, MaxKey, /a/, 
     Decimal128('4611686018427387904.00'), Decimal128('0.00000000023283064365386962890625')]}"#;
 
 pub struct Values {
-    pub rng: StdRng,
+    pub rng: SmallRng,
     rare: Vec<Bson>,
 }
 
@@ -36,45 +36,45 @@ impl Values {
             .get_array("all")?
             .clone();
         Ok(Values {
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             rare,
         })
     }
 
     /// Mostly short, and now and then beyond each border of lengths.
     fn length(&mut self) -> usize {
-        match self.rng.gen_range(0..400) {
-            0 => self.rng.gen_range(8000..15_000),
-            1..40 => [58, 122, 250][self.rng.gen_range(0..3)] + self.rng.gen_range(0..10),
-            _ => self.rng.gen_range(0..6),
+        match self.rng.random_range(0..400) {
+            0 => self.rng.random_range(8000..15_000),
+            1..40 => [58, 122, 250][self.rng.random_range(0..3)] + self.rng.random_range(0..10),
+            _ => self.rng.random_range(0..6),
         }
     }
 
     /// A decimal with up to 15 significant digits, or a zero with any exponent.
     fn decimal(&mut self) -> Decimal128 {
         let (digits, zeros) = (
-            self.rng.gen_range(0..=15),
-            self.rng.gen_range(0..=19) * self.rng.gen_range(0..2),
+            self.rng.random_range(0..=15),
+            self.rng.random_range(0..=19) * self.rng.random_range(0..2),
         );
-        let coefficient = self.rng.gen_range(0..10_u128.pow(digits)) * 10_u128.pow(zeros);
-        let least = if self.rng.gen_bool(0.2) { 6101 } else { 6168 };
+        let coefficient = self.rng.random_range(0..10_u128.pow(digits)) * 10_u128.pow(zeros);
+        let least = if self.rng.random_bool(0.2) { 6101 } else { 6168 };
         let exponent = match coefficient {
-            0 => self.rng.gen_range(0..12288),
-            _ => self.rng.gen_range(least..=6191 - digits) - zeros,
+            0 => self.rng.random_range(0..12288),
+            _ => self.rng.random_range(least..=6191 - digits) - zeros,
         };
-        let sign = self.rng.gen_range(0..2_u128);
+        let sign = self.rng.random_range(0..2_u128);
         Decimal128::from_bytes((sign << 127 | u128::from(exponent) << 113 | coefficient).to_le_bytes())
     }
 
     pub fn scalar(&mut self) -> Bson {
-        let (length, whole) = (self.length(), self.rng.r#gen::<i64>() >> self.rng.gen_range(0..64));
+        let (length, whole) = (self.length(), self.rng.random::<i64>() >> self.rng.random_range(0..64));
         let rng = &mut self.rng;
-        match rng.gen_range(0..15) {
+        match rng.random_range(0..15) {
             0 => (whole as i32).into(),
             1 => whole.into(),
-            2 => f64::from_bits(rng.r#gen()).into(),
+            2 => f64::from_bits(rng.random()).into(),
             3 => (whole as f64 / 100.0).into(),
-            4 => rng.gen_range(0..10).into(),
+            4 => rng.random_range(0..10).into(),
             5 | 6 => (0..length)
                 .filter_map(|_| ['a', 'b', '\0', 'é'].choose(rng))
                 .collect::<String>()
@@ -85,32 +85,33 @@ impl Values {
                     BinarySubtype::Generic,
                     BinarySubtype::BinaryOld,
                     BinarySubtype::UserDefined(200),
-                ][rng.gen_range(0..3)],
-                bytes: (0..length).map(|_| rng.r#gen()).collect(),
+                ][rng.random_range(0..3)],
+                bytes: (0..length).map(|_| rng.random()).collect(),
             }
             .into(),
-            9 => bson::oid::ObjectId::from_bytes(rng.r#gen()).into(),
+            9 => bson::oid::ObjectId::from_bytes(rng.random()).into(),
             10 => DateTime::from_millis(whole).into(),
             11 => Timestamp {
-                time: rng.r#gen(),
-                increment: rng.r#gen(),
+                time: rng.random(),
+                increment: rng.random(),
             }
             .into(),
-            12 => self.rare[rng.gen_range(0..self.rare.len())].clone(),
+            12 => self.rare[rng.random_range(0..self.rare.len())].clone(),
             _ => self.decimal().into(),
         }
     }
 
     pub fn nest(&mut self, depth: usize) -> Bson {
-        match self.rng.gen_range(0..4) {
-            0 if depth > 0 => (0..self.rng.gen_range(0..4)).map(|_| self.nest(depth - 1)).collect(),
+        match self.rng.random_range(0..4) {
+            0 if depth > 0 => (0..self.rng.random_range(0..4)).map(|_| self.nest(depth - 1)).collect(),
             1 | 2 if depth > 0 => self.object(depth - 1).into(),
             _ => self.scalar(),
         }
     }
 
     pub fn object(&mut self, depth: usize) -> Document {
-        let field = |(name, share): (&str, f64)| self.rng.gen_bool(share).then(|| (name.to_owned(), self.nest(depth)));
+        let field =
+            |(name, share): (&str, f64)| self.rng.random_bool(share).then(|| (name.to_owned(), self.nest(depth)));
         [("a", 0.8), ("a.b", 0.05), ("b", 0.7)]
             .into_iter()
             .filter_map(field)

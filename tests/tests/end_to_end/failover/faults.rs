@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use headwater_tests::{ThreeDaemons, Way};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 /// A fault that lasts for a while. Daemons and agents are given by index.
@@ -32,18 +32,18 @@ pub enum Fault {
 
 impl Fault {
     /// Draws a fault. Owner and leader are hit more often than others.
-    pub async fn draw(trio: &ThreeDaemons, random: &mut StdRng) -> Fault {
-        let daemon = match random.gen_range(0..4) {
+    pub async fn draw(trio: &ThreeDaemons, random: &mut SmallRng) -> Fault {
+        let daemon = match random.random_range(0..4) {
             0 => trio.owner().await.unwrap_or(0),
             1 => trio.leader().await.unwrap_or(1),
-            _ => random.gen_range(0..trio.daemons()),
+            _ => random.random_range(0..trio.daemons()),
         };
-        let next = (daemon + random.gen_range(1..trio.daemons())) % trio.daemons();
-        let agent = random.gen_range(0..trio.agents());
-        match random.gen_range(0..16) {
+        let next = (daemon + random.random_range(1..trio.daemons())) % trio.daemons();
+        let agent = random.random_range(0..trio.agents());
+        match random.random_range(0..16) {
             0..4 => Fault::DaemonKilled(daemon),
             4..6 => Fault::DaemonFrozen(daemon),
-            6 => Fault::TwoKilled(daemon, next, Duration::from_millis(random.gen_range(100..1500))),
+            6 => Fault::TwoKilled(daemon, next, Duration::from_millis(random.random_range(100..1500))),
             7..9 => Fault::AgentKilled(agent),
             9 => Fault::AgentFrozen(agent),
             10 | 11 => Fault::Isolated(daemon),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::faults::Fault;
@@ -24,15 +24,15 @@ async fn a_storm_is_weathered(seed: u64) -> Result<()> {
     workload.reach(300).await?;
     let mut trio = protected(&env, &source, 2).await?;
     let mut counts = BTreeMap::<_, usize>::new();
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     // The first faults hit the initial sync, in whatever phase it is.
     for number in 0..faults {
         if number == faults / 3 {
             trio.until_complete().await?;
         }
-        sleep(Duration::from_millis(random.gen_range(100..1500))).await;
+        sleep(Duration::from_millis(random.random_range(100..1500))).await;
         let fault = Fault::draw(&trio, &mut random).await;
-        let lasts = Duration::from_millis(random.gen_range(200..4500));
+        let lasts = Duration::from_millis(random.random_range(200..4500));
         eprintln!("fault {} of {faults}: {fault}, for {lasts:?}", number + 1);
         fault.begin(&mut trio).await.with_context(|| trio.logs())?;
         sleep(lasts).await;

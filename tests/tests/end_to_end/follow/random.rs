@@ -10,7 +10,7 @@ use headwater_tests::{
 };
 use mongodb::Client;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
@@ -64,8 +64,8 @@ async fn protected(env: &TestEnvironment, uri: &str) -> Result<ThreeDaemons> {
 
 impl Trial<'_> {
     /// `change` runs before each fault, beside the workload.
-    async fn run(&mut self, mut change: impl AsyncFnMut(&mut StdRng) -> Result<()>) -> Result<()> {
-        let mut random = StdRng::seed_from_u64(seed()?);
+    async fn run(&mut self, mut change: impl AsyncFnMut(&mut SmallRng) -> Result<()>) -> Result<()> {
+        let mut random = SmallRng::seed_from_u64(seed()?);
         let repeats = if is_long_run() { 5 } else { 1 };
         let mut faults = FAULTS.repeat(repeats);
         faults.shuffle(&mut random);
@@ -186,7 +186,7 @@ async fn wipe(server: &Client) -> Result<()> {
 
 /// Deals out the values of a collated, a partial and a multikey unique index again. One transaction does it, so that a step
 /// meets whole cycles.
-async fn shuffle_seats(source: &Client, random: &mut StdRng) -> Result<()> {
+async fn shuffle_seats(source: &Client, random: &mut SmallRng) -> Result<()> {
     let indexes = [
         doc! { "key": { "name": 1 }, "name": "collated", "unique": true, "collation": { "locale": "en", "strength": 2 } },
         doc! { "key": { "row": 1 }, "name": "partial", "unique": true, "partialFilterExpression": { "row": { "$gt": 9 } } },
@@ -281,7 +281,7 @@ async fn from_two_shards_with_migrations() -> Result<()> {
     };
 
     let mut shards = ["sh1", "sh0"];
-    let migrate = async |_: &mut StdRng| {
+    let migrate = async |_: &mut SmallRng| {
         let to = shards[0];
         shards.reverse();
         // A migration gives up while a transaction holds its lock.

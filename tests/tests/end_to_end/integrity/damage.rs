@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 use headwater_tests::damage::{PACK_IS_DAMAGED, PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::verification::{comes_back, set_of};
 use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, is_long_run, until};
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use crate::setup::shop::{self, Shop, change, dumped, held, is_restored, protect, text, without_listed};
@@ -284,11 +284,11 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
                 .status()?
                 .success()
         );
-        let mut rng = StdRng::seed_from_u64(seed as u64);
+        let mut rng = SmallRng::seed_from_u64(seed as u64);
         for kind in [KINDS[seed % KINDS.len()], "/blocks/"] {
             let all = objects(&headwater, kind)?;
             let object = all.choose(&mut rng).with_context(|| format!("no {kind}"))?;
-            let (is_deleted, place) = (rng.gen_bool(0.3), rng.gen_range(0..usize::MAX));
+            let (is_deleted, place) = (rng.random_bool(0.3), rng.random_range(0..usize::MAX));
             eprintln!(
                 "seed {seed}: {} is {}",
                 object.display(),

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use bson::{Bson, Document, bson, doc};
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{RngExt, SeedableRng};
 
 pub const FIELD_OPERATORS: [&str; 21] = [
     "$eq",
@@ -69,7 +69,7 @@ pub fn document(text: &str) -> Document {
 }
 
 pub struct Generator {
-    rng: StdRng,
+    rng: SmallRng,
     pools: Document,
     /// Whether the questions about the current collection have collations.
     is_collated: bool,
@@ -80,7 +80,7 @@ pub struct Generator {
 impl Generator {
     pub fn new(seed: u64) -> Self {
         Generator {
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             pools: document(POOLS),
             is_collated: false,
             containers: Vec::new(),
@@ -132,7 +132,7 @@ impl Generator {
     }
 
     pub fn collation(&mut self) -> Document {
-        let (strength, case_level) = (self.rng.gen_range(1..=5), self.chance(0.3));
+        let (strength, case_level) = (self.rng.random_range(1..=5), self.chance(0.3));
         let case_first = if strength > 2 || case_level {
             self.pick(&["off", "upper", "lower"])
         } else {
@@ -164,7 +164,7 @@ impl Generator {
     }
 
     fn value(&mut self, depth: usize) -> Bson {
-        match self.rng.gen_range(0..if depth == 0 { 10 } else { 18 }) {
+        match self.rng.random_range(0..if depth == 0 { 10 } else { 18 }) {
             0..4 => self.draw("small"),
             4 => self.draw("numbers"),
             5 if !self.is_collated && self.chance(0.5) => self.draw("uncollated"),
@@ -177,7 +177,7 @@ impl Generator {
     }
 
     fn operand(&mut self) -> Bson {
-        match self.rng.gen_range(0..10) {
+        match self.rng.random_range(0..10) {
             0 => self.containers.choose(&mut self.rng).cloned().unwrap_or_default(),
             1 => self.value(1),
             2 => Bson::Null,
@@ -209,7 +209,7 @@ impl Generator {
     }
 
     fn clause(&mut self, depth: usize) -> (String, Bson) {
-        match self.rng.gen_range(0..10) {
+        match self.rng.random_range(0..10) {
             0..3 if depth > 0 => {
                 let mut filters = self.several(1..=3, |this| this.filter(depth - 1));
                 if self.chance(0.7) {
@@ -251,7 +251,7 @@ impl Generator {
             "$type" if self.chance(0.5) => self.draw("types"),
             "$type" => self.several(1..=3, |this| this.draw("types")).into(),
             "$mod" => bson!([self.draw("small"), self.pick(&[0.0, 0.0, 1.0, 1.5, -1.0])]),
-            "$size" => self.rng.gen_range(0..4).into(),
+            "$size" => self.rng.random_range(0..4).into(),
             "$elemMatch" if self.chance(0.5) => self.operators(inner).into(),
             "$elemMatch" => self.filter(inner).into(),
             _ if name.starts_with("$bits") => self.draw("masks"),
@@ -264,11 +264,11 @@ impl Generator {
         let field = |this: &mut Self| {
             let name = this.pick(&NAMES).to_owned();
             let path = if is_top { this.path() } else { name.clone() };
-            match this.rng.gen_range(0..12) {
+            match this.rng.random_range(0..12) {
                 0 => (path, bson!({ "$slice": this.draw("small") })),
                 1 => (
                     path,
-                    bson!({ "$slice": [this.rng.gen_range(-4..4), this.rng.gen_range(1..3)] }),
+                    bson!({ "$slice": [this.rng.random_range(-4..4), this.rng.random_range(1..3)] }),
                 ),
                 2 | 3 if is_top => (name, this.operator("$elemMatch", 1).into()),
                 4 => (name, this.projection(pool, false).into()),
@@ -289,14 +289,14 @@ impl Generator {
     }
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[self.rng.gen_range(0..items.len())].clone()
+        items[self.rng.random_range(0..items.len())].clone()
     }
 
     fn chance(&mut self, probability: f64) -> bool {
-        self.rng.gen_bool(probability)
+        self.rng.random_bool(probability)
     }
 
     fn several<T>(&mut self, count: RangeInclusive<usize>, mut item: impl FnMut(&mut Self) -> T) -> Vec<T> {
-        (0..self.rng.gen_range(count)).map(|_| item(self)).collect()
+        (0..self.rng.random_range(count)).map(|_| item(self)).collect()
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::limits;
 use mongodb::options::{Collation, CollationStrength};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use super::stalled::{Stalled, bytes_in_transit, remove_large, snapshot_of_present};
@@ -213,9 +213,9 @@ async fn a_diff_finds_what_differs_and_reads_little_else() -> Result<()> {
     let shop = Shop::start(&env, 20_000).await?;
     let (headwater, orders) = (&shop.headwater, &shop.orders);
     let mut states = vec![(shop.mark().await?, shop.all().await?)];
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = SmallRng::seed_from_u64(1);
     for round in 0..4 {
-        let first = random.gen_range(0..19_000);
+        let first = random.random_range(0..19_000);
         let range = |from: i32, to: i32| doc! { "_id": { "$gte": first + from, "$lt": first + to } };
         orders
             .update_many(range(0, 40), doc! { "$inc": { "customer": 1 } })

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::verification::compare;
 use headwater_tests::{Ended, Headwater};
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 
 use crate::dbpath::shop::commands;
 use crate::setup::case::{Case, count, fill, json, names, run, says};
@@ -276,7 +276,7 @@ async fn exit_code_0_implies_an_equal_target(seeds: Range<u64>) -> Result<()> {
 
     let mut failed = 0;
     for seed in seeds.clone() {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = SmallRng::seed_from_u64(seed);
         let (options, commands) = *kinds.choose(&mut random).context("no options")?;
         let collection = *COLLECTIONS.choose(&mut random).context("no collection")?;
         let disturbances = [
@@ -287,9 +287,9 @@ async fn exit_code_0_implies_an_equal_target(seeds: Range<u64>) -> Result<()> {
             Disturbance::RestartEmpty,
         ];
         let disturbance = disturbances[seed as usize % disturbances.len()];
-        let kills = disturbance == Disturbance::Nothing || random.gen_bool(0.3);
+        let kills = disturbance == Disturbance::Nothing || random.random_bool(0.3);
         // The latest of three draws, since a late disturbance is the hardest to notice.
-        let draws = [(); 3].map(|()| random.gen_range(0..=commands));
+        let draws = [(); 3].map(|()| random.random_range(0..=commands));
         let number = draws.into_iter().max().unwrap_or_default();
 
         let what = format!("seed {seed}: {disturbance:?} at command {number} of {options:?}, kill: {kills}");

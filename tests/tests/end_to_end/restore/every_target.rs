@@ -14,7 +14,7 @@ use headwater_tests::ports::free_port;
 use headwater_tests::{Cluster, Headwater, Mongod, Scope, TestEnvironment};
 use mongodb::Client;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use serde_json::Value;
 
 use super::rules::{fill_for_filters, filters_equal_find};
@@ -82,7 +82,7 @@ async fn fill(client: &Client) -> Result<()> {
     let vault = "{insert: 'datakeys', documents: [{_id: 1, keyAltNames: ['a']}]}, {createUser: 'root', pwd: 'x', roles: ['root']},
         {createIndexes: 'datakeys', indexes: [{key: {keyAltNames: 1}, name: 'names', unique: true}]}";
     commands(client, "admin", vault).await?;
-    define(client, &mut StdRng::seed_from_u64(1), 0, 12, Kinds::Dumpable).await
+    define(client, &mut SmallRng::seed_from_u64(1), 0, 12, Kinds::Dumpable).await
 }
 
 /// A protected source, and a point in time with all that it has.

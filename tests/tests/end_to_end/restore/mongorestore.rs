@@ -9,7 +9,7 @@ use headwater_tests::definitions::{Kinds, define};
 use headwater_tests::verification::{compare, until_complete, until_stored};
 use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, filler_data};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tokio::process::Command;
 use xtask::tools;
 
@@ -69,7 +69,7 @@ async fn the_genuine_mongorestore_takes_users_and_odd_definitions() -> Result<()
     let tool = tools::program("mongorestore")?;
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
-    define(source.client(), &mut StdRng::seed_from_u64(4), 0, 40, Kinds::Dumpable).await?;
+    define(source.client(), &mut SmallRng::seed_from_u64(4), 0, 40, Kinds::Dumpable).await?;
     let run = async |database: &str, command: Document| source.client().database(database).run_command(command).await;
     run("aaa", doc! { "create": "before admin" }).await?;
     run(

@@ -6,15 +6,15 @@ use headwater_tests::contents::{self, Contents, Scope};
 use headwater_tests::filler_data::noise;
 use headwater_tests::{Headwater, ReplicaSet, damage, until};
 use mongodb::Client;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::setup::case::{Case, count, fill, login, names, run, says};
 
 /// Gives `shop` a collection of every kind. `version` makes their documents, indexes and pipelines differ.
 async fn furnish(client: &Client, version: i32) -> Result<()> {
     let run = async |command| run(client, "shop", command).await;
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     run(doc! { "dropDatabase": 1 }).await?;
     run(doc! { "create": "log", "capped": true, "size": 1 << 20 }).await?;
     run(doc! { "create": "weather", "timeseries": { "timeField": "t", "metaField": "m" } }).await?;
@@ -64,7 +64,7 @@ async fn still_old(target: &ReplicaSet, old: &Contents, new: &Contents) -> Resul
 async fn a_client_that_still_writes_costs_no_collection() -> Result<()> {
     let (case, target) = old_and_new().await?;
     let writes = async {
-        for id in 10_000.. {
+        for id in 10_000..i32::MAX {
             // A rename interrupts a write now and then.
             _ = fill(target.client(), "sessions", id..id + 1).await;
         }
@@ -192,7 +192,7 @@ async fn calm(target: &ReplicaSet) -> Result<()> {
 async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_old_or_new() -> Result<()> {
     let seed = std::env::var("HEADWATER_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let rounds = 60;
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = SmallRng::seed_from_u64(seed);
     let (mut case, target) = old_and_new().await?;
     let (at, new) = (case.stored().await?, read(&case.source).await?);
     let restore = [
@@ -210,7 +210,7 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
         furnish(target.client(), 1).await?;
         let (old, id) = (read(&target).await?, round.to_string());
         // The restore sends 27 writes. The last rounds interrupt the replacements, which are its last seven.
-        let after = rng.gen_range(if round > rounds / 2 { 21..27 } else { 0..21 });
+        let after = rng.random_range(if round > rounds / 2 { 21..27 } else { 0..21 });
         eprintln!("HEADWATER_SEED={seed}, round {round}: after {after} writes");
         let kills = round % 2 == 0;
         if kills {
@@ -247,7 +247,7 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
     furnish(target.client(), 1).await?;
     let old = read(&target).await?;
     case.headwater.daemon()?.stop().await?;
-    let place = rng.gen_range(0.2..0.8);
+    let place = rng.random_range(0.2..0.8);
     damage::flip(&damage::objects(&case.headwater, ".pack")?[0], |length| {
         (length as f64 * place) as usize
     })?;

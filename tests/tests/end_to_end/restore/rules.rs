@@ -8,8 +8,8 @@ use bson::{Document, doc};
 use futures::TryStreamExt;
 use headwater_tests::{Ended, Headwater, Mongod, until};
 use mongodb::Client;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::dbpath::shop::commands;
 use crate::setup::case::{Case, count, json, mongorestore, run, says, server};
@@ -302,7 +302,7 @@ async fn a_resumed_restore_with_a_filter_spares_a_new_collection_of_the_source()
 
 /// Documents for [`filters_equal_find`].
 pub async fn fill_for_filters(client: &Client, db: &str, collection: &str) -> Result<()> {
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let document = |id: i32| {
         let text = format!(
             "{{_id: {id}, a: {}, b: {{c: {}}}, d: [{}, {{c: {}}}]}}",
@@ -319,7 +319,7 @@ pub async fn fill_for_filters(client: &Client, db: &str, collection: &str) -> Re
         .map(drop)
 }
 
-fn value(rng: &mut StdRng) -> &'static str {
+fn value(rng: &mut SmallRng) -> &'static str {
     [
         "1",
         "2.0",
@@ -330,17 +330,17 @@ fn value(rng: &mut StdRng) -> &'static str {
         "null",
         "[1, 3]",
         "{c: 1}",
-    ][rng.gen_range(0..9)]
+    ][rng.random_range(0..9)]
 }
 
-fn filter(rng: &mut StdRng, depth: u32) -> String {
-    let (path, one, other) = (["a", "b.c", "d", "d.c"][rng.gen_range(0..4)], value(rng), value(rng));
-    match rng.gen_range(0..if depth == 0 { 5 } else { 8 }) {
+fn filter(rng: &mut SmallRng, depth: u32) -> String {
+    let (path, one, other) = (["a", "b.c", "d", "d.c"][rng.random_range(0..4)], value(rng), value(rng));
+    match rng.random_range(0..if depth == 0 { 5 } else { 8 }) {
         0 => format!("{{'{path}': {one}}}"),
         1 => format!("{{'{path}': {{$gte: {one}}}}}"),
         2 => format!("{{'{path}': {{$nin: [{one}, {other}]}}}}"),
         3 => format!("{{'{path}': {{$ne: {one}}}}}"),
-        4 => format!("{{_id: {{$lt: {}}}}}", rng.gen_range(100..400)),
+        4 => format!("{{_id: {{$lt: {}}}}}", rng.random_range(100..400)),
         kind => format!(
             "{{{}: [{}, {}]}}",
             ["$and", "$or", "$nor"][kind - 5],
@@ -358,7 +358,8 @@ pub async fn filters_equal_find(
     target: &Mongod,
     count: u32,
 ) -> Result<()> {
-    let ((db, collection), mut rng, mut kept) = (name.split_once('.').context("no name")?, StdRng::seed_from_u64(2), 0);
+    let ((db, collection), mut rng, mut kept) =
+        (name.split_once('.').context("no name")?, SmallRng::seed_from_u64(2), 0);
     for number in 0..count {
         let (filter, rename) = (filter(&mut rng, 2), format!("{name}=found.c{number}"));
         let options = [

@@ -15,7 +15,7 @@ use headwater_tests::until::until_with_backoff;
 use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use serde_json::Value;
 
 /// The documents of the database `shop`, by collection and `_id`.
@@ -24,7 +24,7 @@ pub type Shop = BTreeMap<(String, i32), Document>;
 /// A source whose `archive` fills nearly all of the backup, beside a few `orders`.
 pub async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
-    let (shop, mut rng) = (source.client().database("shop"), StdRng::seed_from_u64(1));
+    let (shop, mut rng) = (source.client().database("shop"), SmallRng::seed_from_u64(1));
     let archive: Vec<_> = (0..3000)
         .map(|id| doc! { "_id": id, "noise": noise(&mut rng, 600) })
         .collect();
@@ -61,7 +61,7 @@ pub async fn change(headwater: &Headwater, source: &ReplicaSet) -> Result<String
 
 /// Replaces every document of `archive`, by one that no other round has.
 pub async fn rewrite_archive(source: &ReplicaSet, round: u64) -> Result<()> {
-    let mut rng = StdRng::seed_from_u64(100 + round);
+    let mut rng = SmallRng::seed_from_u64(100 + round);
     let updates =
         Vec::from_iter((0..3000).map(|id| doc! { "q": { "_id": id }, "u": { "noise": noise(&mut rng, 600) } }));
     let shop = source.client().database("shop");

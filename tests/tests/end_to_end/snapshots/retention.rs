@@ -6,12 +6,12 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::verification::{compare, restored, until_complete, until_stored};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents};
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
 use serde_json::Value;
 
 /// A backed-up source with `count` documents of 2 KB that do not compress.
-async fn backed_up(env: &TestEnvironment, count: i32, random: &mut StdRng) -> Result<(ReplicaSet, Headwater)> {
+async fn backed_up(env: &TestEnvironment, count: i32, random: &mut SmallRng) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     rewrite(&source, 0, count, random).await?;
     let mut headwater = env.headwater()?;
@@ -22,7 +22,7 @@ async fn backed_up(env: &TestEnvironment, count: i32, random: &mut StdRng) -> Re
 }
 
 /// Replaces the contents of the documents from `from` to `to`.
-async fn rewrite(source: &ReplicaSet, from: i32, to: i32, random: &mut StdRng) -> Result<()> {
+async fn rewrite(source: &ReplicaSet, from: i32, to: i32, random: &mut SmallRng) -> Result<()> {
     let orders: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     orders.delete_many(doc! { "_id": { "$gte": from, "$lt": to } }).await?;
     let ids: Vec<i32> = (from..to).collect();
@@ -73,13 +73,13 @@ fn packs_on_disk(folder: &Path) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut random = StdRng::seed_from_u64(31);
+    let mut random = SmallRng::seed_from_u64(31);
     let count = 12_000;
     let (source, headwater) = backed_up(&env, count, &mut random).await?;
     let mut taken = Vec::new();
     for _ in 0..5 {
         for _ in 0..8 {
-            let from = random.gen_range(0..count - 600);
+            let from = random.random_range(0..count - 600);
             rewrite(&source, from, from + 600, &mut random).await?;
         }
         let held = contents::read(source.client(), Scope::Users).await?;
@@ -134,7 +134,7 @@ async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Resu
 #[ignore = "waits for two minutes; the gate simulates a month of retention"]
 async fn a_snapshot_goes_when_its_time_is_over_unless_it_is_kept() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut random = StdRng::seed_from_u64(5);
+    let mut random = SmallRng::seed_from_u64(5);
     let (source, headwater) = backed_up(&env, 100, &mut random).await?;
     // In this zone that was an hour ago, so no scheduled snapshot becomes the last good one for half an hour.
     let reference = jiff::Timestamp::now().strftime("%H:%M").to_string();

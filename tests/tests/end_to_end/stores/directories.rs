@@ -11,7 +11,7 @@ use headwater_tests::shown::{alert, everywhere};
 use headwater_tests::verification::{comes_back, restored, set_of, until_complete, until_stored};
 use headwater_tests::{Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 use crate::setup::case::count;
 use crate::setup::shop::ask;
@@ -124,7 +124,7 @@ impl DefaultLayout {
         let shop = source.client().database("shop");
         // So many small collections share one pack.
         for number in 0..40 {
-            let document = doc! { "noise": filler_data::noise(&mut StdRng::seed_from_u64(number), 100_000) };
+            let document = doc! { "noise": filler_data::noise(&mut SmallRng::seed_from_u64(number), 100_000) };
             shop.collection(&format!("c{number}")).insert_one(document).await?;
         }
 

@@ -11,7 +11,7 @@ use headwater_tests::azure::{self, Azure};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::{Headwater, ReplicaSetSpec, S3, TestEnvironment, s3, until};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 use crate::copies::{copying, until_copied};
 use crate::setup::shop::{self, ask, change, ends, held, is_restored, protect, recovered, text};
@@ -112,7 +112,7 @@ async fn a_full_bucket_serves_restores_and_is_groomed_after_a_restart_and_archiv
     // More than a pack, so that one has nothing else.
     let (large, mut rng) = (
         source.client().database("shop").collection("large"),
-        StdRng::seed_from_u64(1),
+        SmallRng::seed_from_u64(1),
     );
     let documents = Vec::from_iter((0..18).map(|_| doc! { "noise": noise(&mut rng, 1 << 20) }));
     large.insert_many(documents).await?;
@@ -195,7 +195,7 @@ async fn a_groom_that_a_full_bucket_interrupts_reports_what_it_has_freed() -> Re
     protect(&mut headwater, &source, &[]).await?;
 
     // One pack is left with some blocks in use, and one with none.
-    let (shop, mut rng) = (source.client().database("shop"), StdRng::seed_from_u64(1));
+    let (shop, mut rng) = (source.client().database("shop"), SmallRng::seed_from_u64(1));
     let mut snapshots = Vec::new();
     for names in [&["kept", "first"][..], &["second"]] {
         for name in names {

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::try_join_all;
 use mongodb::ClientSession;
 use mongodb::options::{CollectionOptions, WriteConcern};
-use rand::rngs::StdRng;
-use rand::seq::{IteratorRandom, SliceRandom, index};
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, IteratorRandom, index};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::Mutex;
 
 use super::*;
@@ -269,7 +269,7 @@ impl Edit {
 
 struct History {
     seed: u64,
-    random: StdRng,
+    random: SmallRng,
     /// The last value that was written. Each is new, since the oplog lacks a write that changes nothing.
     fresh: i32,
     is_sharded: bool,
@@ -302,7 +302,7 @@ impl History {
         });
         let mut history = History {
             seed,
-            random: StdRng::seed_from_u64(seed),
+            random: SmallRng::seed_from_u64(seed),
             fresh: 0,
             is_sharded: site.is_cluster && slot < SHARDED,
             real,
@@ -347,7 +347,7 @@ impl History {
                 .choose(&mut self.random)
                 .unwrap_or(&"a"),
         );
-        let (operator, path, value) = match self.random.gen_range(0..20) {
+        let (operator, path, value) = match self.random.random_range(0..20) {
             0..=2 => return (Edit::Insert(self.document(id)), ""),
             3 => return (Edit::Delete, ""),
             4 => return (Edit::Pipeline(doc! { "$set": { path: v } }), path),
@@ -393,13 +393,13 @@ impl History {
     async fn run(&mut self, culprit: Option<&Mutex<ClientSession>>) -> Result<()> {
         let mut own = self.real.client().start_session().await?;
         let drop_at = (culprit.is_none() && self.seed % 8 == 7 && !self.is_sharded)
-            .then(|| self.random.gen_range(STEPS / 2..STEPS));
+            .then(|| self.random.random_range(STEPS / 2..STEPS));
         for step in 0..STEPS {
             if drop_at == Some(step) {
                 self.real.drop().await?;
                 (0..IDS as i32).for_each(|id| self.mistaken.entry(id).or_default().push(""));
             }
-            let is_mistake = self.random.gen_ratio(2, 5);
+            let is_mistake = self.random.random_ratio(2, 5);
             let mut lent = match culprit {
                 Some(culprit) if is_mistake => Some(culprit.lock().await),
                 _ => None,
@@ -411,7 +411,7 @@ impl History {
             };
             let ids = index::sample(&mut self.random, IDS, 2);
             let ids = [0, 1].map(|n| ids.index(n) as i32);
-            match (self.random.gen_range(0..12), session) {
+            match (self.random.random_range(0..12), session) {
                 (0, Some(session)) if drop_at.is_none() => {
                     session.start_transaction().await?;
                     for id in ids {
@@ -428,7 +428,7 @@ impl History {
                         continue;
                     };
                     let set = |value: i32| (Edit::Update(doc! { "$set": { "u": value } }), "u");
-                    let steps = self.random.gen_range(1..=3);
+                    let steps = self.random.random_range(1..=3);
                     for (id, value) in [(ids[0], self.fresh()), (ids[1], one), (ids[0], other)]
                         .into_iter()
                         .take(steps)

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, interval, sleep};
 
 use super::*;
@@ -28,7 +28,7 @@ async fn no_document_stays_damaged_unnamed_and_no_good_write_is_lost() -> Result
         (site.now().await?, Cell::new(false), Cell::new(false), BTreeSet::new());
     let application = async {
         let (mut random, mut ticks, mut writes, began) = (
-            StdRng::seed_from_u64(1),
+            SmallRng::seed_from_u64(1),
             interval(Duration::from_millis(100)),
             0,
             Instant::now(),
@@ -38,7 +38,7 @@ async fn no_document_stays_damaged_unnamed_and_no_good_write_is_lost() -> Result
             let updates = rand::seq::index::sample(&mut random, MEMBERS, 10)
                 .into_iter()
                 .map(|id| {
-                    let update = if is_damaged.get() && random.gen_ratio(1, 50) {
+                    let update = if is_damaged.get() && random.random_ratio(1, 50) {
                         promoted.insert(id.to_string());
                         wanted[id].insert("tier", "promoted");
                         doc! { "$set": { "tier": "promoted" } }

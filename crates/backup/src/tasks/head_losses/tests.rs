@@ -6,8 +6,8 @@ use bytes::Bytes;
 use headwater_head::{Begin, Image};
 use headwater_model::{Incarnation, Optime};
 use headwater_store::memory_blocks::MemoryBlocks;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -257,18 +257,18 @@ async fn dropping_a_result_of_out_is_a_loss_only_if_it_cannot_be_computed_again(
     }
 }
 
-fn random_source(random: &mut StdRng) -> Source {
+fn random_source(random: &mut SmallRng) -> Source {
     let mut source = Source::new();
     for _ in 0..60 {
-        let name = ["a", "b", "c", "sessions"][random.gen_range(0..4)];
+        let name = ["a", "b", "c", "sessions"][random.random_range(0..4)];
         let exists = source.collections.contains_key(name);
-        match random.gen_range(0..10) {
-            0..=1 => source.wait([1, 3, 40, 300, 700, LIFETIME][random.gen_range(0..6)]),
-            2 => source.out(name, random.gen_range(0..150)),
+        match random.random_range(0..10) {
+            0..=1 => source.wait([1, 3, 40, 300, 700, LIFETIME][random.random_range(0..6)]),
+            2 => source.out(name, random.random_range(0..150)),
             _ if !exists && name == "sessions" => source.create_expiring(name),
             _ if !exists => source.create(name),
-            3..=5 => source.insert(name, random.gen_range(1..150)),
-            6..=8 => source.delete(name, random.gen_range(10..=100)),
+            3..=5 => source.insert(name, random.random_range(1..150)),
+            6..=8 => source.delete(name, random.random_range(10..=100)),
             _ => source.drop(name),
         }
     }
@@ -279,7 +279,7 @@ fn random_source(random: &mut StdRng) -> Source {
 async fn the_same_oplog_has_the_same_losses_wherever_a_head_writes_images_and_restarts() {
     let mut found = 0;
     for seed in 0..40 {
-        let random = &mut StdRng::seed_from_u64(seed);
+        let random = &mut SmallRng::seed_from_u64(seed);
         let source = random_source(random);
         let expected = source.watched().await.losses;
         found += expected.len();
@@ -288,16 +288,16 @@ async fn the_same_oplog_has_the_same_losses_wherever_a_head_writes_images_and_re
         let mut image = (0, watched.manifest().await);
         let mut next = 0;
         while next < source.oplog.len() {
-            let end = (next + random.gen_range(1..120)).min(source.oplog.len());
+            let end = (next + random.random_range(1..120)).min(source.oplog.len());
             for entry in &source.oplog[next..end] {
                 watched.apply(entry).await;
             }
             next = end;
 
-            if random.gen_bool(0.6) {
+            if random.random_bool(0.6) {
                 image = (next, watched.manifest().await);
             }
-            if random.gen_bool(0.4) {
+            if random.random_bool(0.4) {
                 watched.restart_from(&image.1).await;
                 next = image.0;
             }

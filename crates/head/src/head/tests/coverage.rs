@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bson::{Document, doc};
 use headwater_model::Incarnation;
 use headwater_store::memory_blocks::MemoryBlocks;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::error::HeadError;
 use crate::head::{Head, NextPage};
@@ -17,7 +17,7 @@ const PAGE: usize = 6;
 
 struct World {
     head: Head,
-    random: StdRng,
+    random: SmallRng,
     is_capped: bool,
     /// The documents of the source in the order of its pages, each with its `_id`.
     source: Vec<(i32, Document)>,
@@ -26,11 +26,11 @@ struct World {
 
 impl World {
     fn write(&mut self) {
-        let (id, n): (i32, i32) = (self.random.gen_range(0..60), self.random.r#gen());
+        let (id, n): (i32, i32) = (self.random.random_range(0..60), self.random.random());
         let (whole, key) = (doc! { "_id": id, "n": n, "m": n }, doc! { "o2": { "_id": id } });
         let operation = match (
             self.source.iter().position(|(of, _)| *of == id),
-            self.random.gen_range(0..4),
+            self.random.random_range(0..4),
         ) {
             (None, _) => {
                 self.source.push((id, whole.clone()));
@@ -59,10 +59,10 @@ impl World {
     }
 
     fn pass_time(&mut self) {
-        (0..self.random.gen_range(0..5)).for_each(|_| self.write());
-        let count = self.random.gen_range(0..7);
+        (0..self.random.random_range(0..5)).for_each(|_| self.write());
+        let count = self.random.random_range(0..7);
         self.apply(count);
-        if self.random.gen_bool(0.2) {
+        if self.random.random_bool(0.2) {
             let image = block_on(self.head.image(&"a/b".parse().unwrap(), Incarnation(1))).unwrap();
             let opened = block_on(Head::open(self.head.blocks(), image)).unwrap();
             assert!(matches!(opened.scan(uuid(1), None), Err(HeadError::Partial(_))));
@@ -97,7 +97,7 @@ fn pages_and_entries_in_any_order_give_the_collection_of_the_source() {
         let create = doc! { "create": "c", "capped": is_capped, "size": 1 << 20 };
         let mut world = World {
             head: new_head(Arc::new(MemoryBlocks::new()), "6.0.5"),
-            random: StdRng::seed_from_u64(seed),
+            random: SmallRng::seed_from_u64(seed),
             is_capped,
             source: Vec::new(),
             unapplied: [("c", create, doc! {}), ("n", doc! { "omitted": true }, doc! {})].into(),

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use headwater_model::{Incarnation, Optime, Ts, limits};
 use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::compact::MissingDocument;
 use crate::error::{ApplyError, HeadError};

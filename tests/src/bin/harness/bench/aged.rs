@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
 use headwater_tests::{Headwater, TestEnvironment, usage};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use super::generated_agent::GeneratedAgent;
@@ -30,17 +30,17 @@ pub async fn measure(scale: f64) -> Result<()> {
     let (snapshot, _) = timed(&headwater, "snapshot take bench").await?;
     let data = until_complete(&headwater, &snapshot).await?["logical_bytes"].as_u64();
     println!("\n| {:.2} GB of BSON | |\n|---|---|", gb(data.context("no size")?));
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = SmallRng::seed_from_u64(1);
     for tenth in 1..=10 {
         let (before, mut last) = (written(&headwater).await?, (Ts::ZERO, (0, 0)));
         for _ in 0..slices {
             let customer = |()| {
-                let among = if random.gen_bool(0.5) {
+                let among = if random.random_bool(0.5) {
                     BUSY_CUSTOMERS
                 } else {
                     count as i64
                 };
-                (0, random.gen_range(0..among))
+                (0, random.random_range(0..among))
             };
             let customers = [(); SLICE_ENTRIES].map(customer);
             second += 1;

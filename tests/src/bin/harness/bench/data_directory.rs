@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::opened::output_of;
 use headwater_tests::{Headwater, Mongod, MongodSpec, ReplicaSet, Scope, TestEnvironment, contents, corpus, usage};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::report::{gb, now, row, spread};
 use super::{CACHE_MIB, until_stored};
@@ -108,11 +108,13 @@ pub async fn measure_server_built(
     headwater: &Headwater,
     scale: f64,
 ) -> Result<()> {
-    let (database, mut rng) = (source.client().database(CHAT), StdRng::seed_from_u64(1));
+    let (database, mut rng) = (source.client().database(CHAT), SmallRng::seed_from_u64(1));
     let count = (MESSAGES * scale) as u32;
     let message = |id: u32| {
-        let words: Vec<String> = (0..20).map(|_| format!("word{}", rng.gen_range(0..20_000))).collect();
-        let place = [rng.gen_range(-180.0..180.0), rng.gen_range(-90.0..90.0)];
+        let words: Vec<String> = (0..20)
+            .map(|_| format!("word{}", rng.random_range(0..20_000)))
+            .collect();
+        let place = [rng.random_range(-180.0..180.0), rng.random_range(-90.0..90.0)];
         doc! { "_id": id, "mail": format!("User{id}@example.org"), "text": words.join(" "), "place": place.to_vec() }
     };
     database

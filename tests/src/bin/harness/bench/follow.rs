@@ -12,8 +12,8 @@ use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironm
 use mongodb::Collection;
 use mongodb::options::WriteConcern;
 use rand::SeedableRng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 
 use super::report::{memory, now, row, timed, ts};
 use super::{CACHE_MIB, initial_sync, largest, until_stored, written_source};
@@ -133,7 +133,7 @@ async fn lag_seconds(source: &ReplicaSet, headwater: &Headwater) -> Result<f64> 
 struct Updater {
     collection: Collection<Document>,
     ids: Vec<Bson>,
-    random: StdRng,
+    random: SmallRng,
 }
 
 impl Updater {
@@ -144,7 +144,7 @@ impl Updater {
         Ok(Updater {
             ids: ids.try_collect().await?,
             collection,
-            random: StdRng::seed_from_u64(1),
+            random: SmallRng::seed_from_u64(1),
         })
     }
 

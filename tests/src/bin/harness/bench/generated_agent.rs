@@ -11,7 +11,7 @@ use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::{OplogSliceHeader, SMALL_COLLECTIONS, SyncSliceHeader};
 use headwater_tests::{Headwater, corpus};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 
 use super::report::until_restorable;
@@ -112,7 +112,7 @@ impl GeneratedAgent {
 
     /// Sends small collections whole in common slices, and returns their number. A large one has slices of its own.
     async fn scan(&self, headwater: &Headwater, collections: u64, customers: u64) -> Result<u32> {
-        let (mut random, mut leaves, mut count, mut number) = (StdRng::seed_from_u64(1), Vec::new(), 0, 0);
+        let (mut random, mut leaves, mut count, mut number) = (SmallRng::seed_from_u64(1), Vec::new(), 0, 0);
         for collection in 0..=collections {
             let finished = if collection == collections {
                 leaves_of(rawdoc! { "_id": "featureCompatibilityVersion", "version": "8.0" }.into_bytes())?
@@ -180,7 +180,7 @@ impl GeneratedAgent {
     }
 }
 
-fn generated(mut ids: std::ops::Range<u64>, random: &mut StdRng) -> Result<Vec<u8>> {
+fn generated(mut ids: std::ops::Range<u64>, random: &mut SmallRng) -> Result<Vec<u8>> {
     let mut documents = Vec::new();
     ids.try_for_each(|id| corpus::customer(id, random).to_writer(&mut documents))?;
     Ok(documents)

@@ -151,7 +151,7 @@ pub async fn sync_by(headwater: &mut Headwater, source: &ReplicaSet, uri: &str) 
     headwater.json(&["deployment", "add", "bench", "--uri", uri]).await?;
     let first = tokio::select! {
         first = until_restorable(headwater) => first?,
-        never = usage::watch_peak(&store, &mut peak) => match never {},
+        never = usage::watch_peak(&store, &mut peak) => never,
     };
     let cost = [
         began.elapsed().as_secs_f64(),

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
 use headwater_tests::distant_bucket::{DistantBucket, LATENCY};
 use headwater_tests::{Headwater, TestEnvironment, usage};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 
@@ -98,11 +98,11 @@ async fn generate(headwater: &Headwater, seconds: u32) -> Result<(Vec<Probe>, u6
         .until("the first snapshot", &["snapshot", "list", "bench"], has_snapshot)
         .await?;
     let of_snapshot = usage::stored_bytes(&headwater.node_folder().join("store"));
-    let (mut random, mut probes) = (StdRng::seed_from_u64(1), Vec::new());
+    let (mut random, mut probes) = (SmallRng::seed_from_u64(1), Vec::new());
     // One more slice follows the last probe, so that the recovery image is of no use for that.
     for slice in 1..=2 * seconds + 1 {
         let customers =
-            [(); SLICE_ENTRIES].map(|()| (random.gen_range(0..COLLECTIONS), random.gen_range(0..CUSTOMERS)));
+            [(); SLICE_ENTRIES].map(|()| (random.random_range(0..COLLECTIONS), random.random_range(0..CUSTOMERS)));
         let at = agent.update(headwater, start + slice.div_ceil(2), &customers).await?;
         probes.extend((slice % (2 * seconds / LOOKUPS) == 0).then_some((at, customers[0])));
     }

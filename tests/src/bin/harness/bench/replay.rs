@@ -3,8 +3,8 @@
 use anyhow::Result;
 use headwater_model::Ts;
 use headwater_tests::{Headwater, TestEnvironment, usage};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::comparison::{Comparison, Program, rounds};
 use super::generated_agent::GeneratedAgent;
@@ -46,10 +46,10 @@ async fn processor_seconds(headwater: &mut Headwater, customers: u64, slices: u3
     let mut agent = GeneratedAgent::sync(headwater, start, 1, customers).await?;
 
     let before = usage::processor_seconds(daemon)?;
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = SmallRng::seed_from_u64(1);
     let mut last = Ts::ZERO;
     for second in start + 1..=start + slices {
-        let updated = Vec::from_iter((0..SLICE_ENTRIES).map(|_| (0, random.gen_range(0..customers as i64))));
+        let updated = Vec::from_iter((0..SLICE_ENTRIES).map(|_| (0, random.random_range(0..customers as i64))));
         last = agent.update(headwater, second, &updated).await?;
     }
 

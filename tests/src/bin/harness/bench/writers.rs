@@ -11,7 +11,7 @@ use headwater_tests::filler_data::noise;
 use headwater_tests::latent_link::LatentLink;
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 
 use super::report::{row, spread, timed};
 use super::{CACHE_MIB, initial_sync, protected};
@@ -118,7 +118,7 @@ pub async fn capped(scale: f64) -> Result<()> {
         let create = doc! { "create": "capped", "capped": true, "size": 2 * bytes as i64 };
         source.client().database("bench").run_command(create).await?;
         for name in ["ordinary", "capped"] {
-            let mut random = StdRng::seed_from_u64(1);
+            let mut random = SmallRng::seed_from_u64(1);
             // The keys descend, so their order is never that of insertion.
             let document = |n: i64| doc! { "_id": -n, "noise": noise(&mut random, CAPPED_DOCUMENT_BYTES) };
             insert(

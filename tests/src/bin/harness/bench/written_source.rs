@@ -10,8 +10,8 @@ use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Claim, Definition, Options, Watch};
 use headwater_tests::corpus::{self, Kind, Shape};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::CACHE_MIB;
 use super::report::title;
@@ -115,7 +115,7 @@ fn numbers(shape: Shape, count: u64) -> Vec<u64> {
 }
 
 fn documents(kind: &Kind, numbers: Vec<u64>, seed: u64) -> Result<impl Iterator<Item = Vec<u8>> + use<>> {
-    let (mut random, mut distinct, mut bytes) = (StdRng::seed_from_u64(seed), Vec::new(), 0);
+    let (mut random, mut distinct, mut bytes) = (SmallRng::seed_from_u64(seed), Vec::new(), 0);
     while bytes < DISTINCT_BYTES && distinct.len() < numbers.len() {
         let document = RawDocumentBuf::try_from(&(kind.make)(distinct.len() as u64, &mut random))?;
         bytes += document.as_bytes().len();
@@ -127,10 +127,10 @@ fn documents(kind: &Kind, numbers: Vec<u64>, seed: u64) -> Result<impl Iterator<
 }
 
 /// The document with an `_id` of the same type and length for another number. The `_id` is its first field.
-fn renumbered(document: &RawDocumentBuf, number: u64, random: &mut StdRng) -> Vec<u8> {
+fn renumbered(document: &RawDocumentBuf, number: u64, random: &mut SmallRng) -> Vec<u8> {
     let id = match document.get("_id") {
         Ok(Some(RawBsonRef::ObjectId(_))) => corpus::object_id(number, random).bytes().to_vec(),
-        Ok(Some(RawBsonRef::Binary(_))) => [&[16, 0, 0, 0, 4][..], &random.r#gen::<[u8; 16]>()].concat(),
+        Ok(Some(RawBsonRef::Binary(_))) => [&[16, 0, 0, 0, 4][..], &random.random::<[u8; 16]>()].concat(),
         Ok(Some(RawBsonRef::String(old))) => {
             let text = format!("{number:0width$}", width = old.len());
             [&(old.len() as u32 + 1).to_le_bytes(), text.as_bytes()].concat()

@@ -7,7 +7,7 @@ use headwater_tests::opened::output_of;
 use headwater_tests::verification::{points_in_time, restored_on};
 use headwater_tests::{Authority, Workload, WorkloadSpec};
 use rand::SeedableRng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use xtask::tools::{mongosh, program, pymongo};
 
 use super::*;
@@ -148,7 +148,7 @@ async fn the_dump_of_an_opened_instant_equals_that_of_its_restore() -> Result<()
     workload.stop().await?;
     until_stored(&headwater, source.mark("end").await?).await?;
     let mut compared = 0;
-    for at in points_in_time(&headwater, &source, &mut StdRng::seed_from_u64(27), 10, 500).await? {
+    for at in points_in_time(&headwater, &source, &mut SmallRng::seed_from_u64(27), 10, 500).await? {
         let target = restored_on(&env, &headwater, ORACLE, &at.to_string()).await?;
         let opened = Opened::start(&headwater, &format!("--at {at}")).await?;
         let (wanted, found) = (dump(&env, &target.uri()).await?, dump(&env, &opened.uri).await?);

@@ -1,8 +1,8 @@
 //! The CSV of `headwater query`, against that of the genuine mongoexport.
 
 use headwater_tests::opened::output_of;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -21,8 +21,8 @@ async fn csv_equals_that_of_mongoexport_for_every_type() -> Result<()> {
     let mut values = written(&format!("all: [{VALUES}, {}]", lines("values.txt")?.join(",")))?
         .get_array("all")?
         .clone();
-    let mut rng = StdRng::seed_from_u64(1);
-    let numbers = (0..640).map(|round| rng.gen_range(i64::MIN..=i64::MAX) >> (round % 64));
+    let mut rng = SmallRng::seed_from_u64(1);
+    let numbers = (0..640).map(|round| rng.random_range(i64::MIN..=i64::MAX) >> (round % 64));
     for number in numbers.chain([i64::MIN, i64::MAX]) {
         values.extend([f64::from_bits(number as u64), number as f64 / 1000.0].map(Bson::from));
         values.extend([number.into(), bson::DateTime::from_millis(number).into()]);

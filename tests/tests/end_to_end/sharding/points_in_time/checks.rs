@@ -10,8 +10,8 @@ use headwater_tests::bank::observe::position;
 use headwater_tests::bank::restored::instant;
 use headwater_tests::wire::first_batch;
 use headwater_tests::{Headwater, TestEnvironment};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 
 use super::operations::NAMES;
@@ -52,7 +52,7 @@ impl Checks<'_> {
     }
 
     /// Every step of a command, and the position before it. Of the rest a sample, since those states last.
-    fn of_oplogs(&self, rng: &mut StdRng) -> Vec<Chosen> {
+    fn of_oplogs(&self, rng: &mut SmallRng) -> Vec<Chosen> {
         let mut chosen = BTreeMap::new();
         for (at, kind) in self
             .truth
@@ -68,7 +68,7 @@ impl Checks<'_> {
                 "transaction" => 30,
                 _ => 15,
             };
-            if rng.gen_ratio(1, one_of) || !chosen.values().any(|known| known == kind) {
+            if rng.random_ratio(1, one_of) || !chosen.values().any(|known| known == kind) {
                 chosen.insert(*at, *kind);
                 let increment = at.increment - 1;
                 if is_step {
@@ -81,7 +81,7 @@ impl Checks<'_> {
         chosen.into_iter().map(|(at, kind)| (instant(at), kind)).collect()
     }
 
-    async fn of_users(&self, rng: &mut StdRng) -> Result<Vec<Chosen>> {
+    async fn of_users(&self, rng: &mut SmallRng) -> Result<Vec<Chosen>> {
         let mut chosen = vec![("latest".to_owned(), "latest")];
         let end = self.truth.windows.last().context("no command ran")?.end;
         let is_outside_gaps = |second: &u32| {
@@ -89,10 +89,7 @@ impl Checks<'_> {
                 .iter()
                 .all(|gap| !(gap.start.time..=gap.end.time + 1).contains(second))
         };
-        for second in (self.since.time + 1..end.time)
-            .filter(is_outside_gaps)
-            .choose_multiple(rng, 3)
-        {
+        for second in (self.since.time + 1..end.time).filter(is_outside_gaps).sample(rng, 3) {
             chosen.push((jiff::Timestamp::from_second(second.into())?.to_string(), "clock"));
         }
         let snapshots = self.headwater.json(&["snapshot", "list", "shop"]).await?;
@@ -129,7 +126,7 @@ impl Checks<'_> {
     }
 
     /// Compares instants of all kinds, and returns how many of each.
-    pub async fn points_in_time(&self, rng: &mut StdRng) -> Result<BTreeMap<&'static str, usize>> {
+    pub async fn points_in_time(&self, rng: &mut SmallRng) -> Result<BTreeMap<&'static str, usize>> {
         let chosen = [self.of_oplogs(rng), self.of_users(rng).await?].concat();
         let compared = stream::iter(&chosen)
             .map(|(at, kind)| async move { self.compare(at).await.with_context(|| format!("{kind} {at}")) });

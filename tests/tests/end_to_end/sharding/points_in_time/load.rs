@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use bson::{Bson, Document, doc};
 use mongodb::{Client, Collection};
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -41,7 +41,7 @@ impl Load {
         });
         let mut writers = JoinSet::new();
         for number in 0..4 {
-            let rng = StdRng::seed_from_u64(seed * 4 + number);
+            let rng = SmallRng::seed_from_u64(seed * 4 + number);
             writers.spawn(write(shared.clone(), rng, number == 0));
         }
         Load { shared, writers }
@@ -59,7 +59,7 @@ impl Load {
     }
 
     /// Inserts enough documents for every chunk to get some.
-    pub async fn fill(&self, name: &str, rng: &mut StdRng) -> Result<()> {
+    pub async fn fill(&self, name: &str, rng: &mut SmallRng) -> Result<()> {
         let documents: Vec<Document> = (0..30).map(|_| self.shared.document(rng)).collect();
         self.shared.collection(name)?.insert_many(documents).await?;
         Ok(())
@@ -73,11 +73,11 @@ impl Shared {
     }
 
     /// The shard keys are `k`, which has mixed types or is missing, and `q`.
-    fn document(&self, rng: &mut StdRng) -> Document {
+    fn document(&self, rng: &mut SmallRng) -> Document {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let mut document = doc! { "_id": id, "n": 0, "q": rng.gen_range(-1000..1000) };
-        let k = rng.gen_range(-100..100);
-        let k = match rng.gen_range(0..8) {
+        let mut document = doc! { "_id": id, "n": 0, "q": rng.random_range(-1000..1000) };
+        let k = rng.random_range(-100..100);
+        let k = match rng.random_range(0..8) {
             0 => None,
             1 => Some(Bson::String(k.to_string())),
             2 => Some(Bson::Double(f64::from(k) + 0.5)),
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Increments `n` of a document with an even `_id`, or deletes one with an odd one.
-    async fn change(&self, name: &str, rng: &mut StdRng) -> Result<()> {
+    async fn change(&self, name: &str, rng: &mut SmallRng) -> Result<()> {
         let document = self.recent.lock().iter().choose(rng).cloned().context("no document")?;
         let [id, k, q] = ["_id", "k", "q"].map(|field| document.get(field).cloned().unwrap_or(Bson::Null));
         let (filter, collection) = (doc! { "_id": id, "k": k, "q": q }, self.collection(name)?);
@@ -103,18 +103,18 @@ impl Shared {
     }
 
     /// Some transactions abort, and some stay open, so that an operation waits for them on one shard.
-    async fn transaction(&self, name: &str, rng: &mut StdRng) -> Result<()> {
+    async fn transaction(&self, name: &str, rng: &mut SmallRng) -> Result<()> {
         let mut session = self.client.start_session().await?;
         session.start_transaction().await?;
         // One document is on one shard, and ten are on several.
-        let count = if rng.gen_bool(0.3) { 1 } else { 10 };
+        let count = if rng.random_bool(0.3) { 1 } else { 10 };
         let documents: Vec<Document> = (0..count).map(|_| self.document(rng)).collect();
         self.collection(name)?
             .insert_many(documents)
             .session(&mut session)
             .await?;
-        sleep(Duration::from_millis(if rng.gen_ratio(1, 4) { 400 } else { 0 })).await;
-        if rng.gen_ratio(1, 5) {
+        sleep(Duration::from_millis(if rng.random_ratio(1, 4) { 400 } else { 0 })).await;
+        if rng.random_ratio(1, 5) {
             session.abort_transaction().await?
         } else {
             session.commit_transaction().await?
@@ -123,14 +123,14 @@ impl Shared {
     }
 }
 
-async fn write(shared: Arc<Shared>, mut rng: StdRng, has_transactions: bool) {
+async fn write(shared: Arc<Shared>, mut rng: SmallRng, has_transactions: bool) {
     loop {
         sleep(Duration::from_millis(60)).await;
         let targets = shared.targets.read().await;
         let Some(name) = targets.choose(&mut rng) else { continue };
         if has_transactions {
             _ = shared.transaction(name, &mut rng).await;
-        } else if rng.gen_bool(0.5) {
+        } else if rng.random_bool(0.5) {
             _ = shared.change(name, &mut rng).await;
         } else if let Ok(collection) = shared.collection(name) {
             _ = collection.insert_one(shared.document(&mut rng)).await;

@@ -8,9 +8,9 @@ use bson::{Document, Timestamp, doc};
 use headwater_tests::sharded::CONFIG;
 use headwater_tests::{Cluster, until};
 use mongodb::Client;
-use rand::Rng;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::load::Load;
 use super::setup::{Data, shown_by};
@@ -70,7 +70,7 @@ pub struct Operator<'a> {
     cluster: &'a Cluster,
     client: Client,
     load: Load,
-    rng: StdRng,
+    rng: SmallRng,
     shards: Vec<String>,
     /// Whether a primary steps down during the next case.
     pub steps_down: bool,
@@ -82,13 +82,13 @@ pub struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    pub async fn new(cluster: &'a Cluster, mut rng: StdRng) -> Result<Operator<'a>> {
+    pub async fn new(cluster: &'a Cluster, mut rng: SmallRng) -> Result<Operator<'a>> {
         let client = Client::with_uri_str(cluster.uri()).await?;
         let listed = client.database("admin").run_command(doc! { "listShards": 1 }).await?;
         let name = |shard: &bson::Bson| Some(shard.as_document()?.get_str("_id").ok()?.to_owned());
         Ok(Operator {
             cluster,
-            load: Load::start(&client, rng.gen_range(0..1 << 32)),
+            load: Load::start(&client, rng.random_range(0..1 << 32)),
             client,
             rng,
             shards: listed.get_array("shards")?.iter().filter_map(name).collect(),
@@ -156,7 +156,7 @@ impl<'a> Operator<'a> {
                 doc! { "collMod": collection, "validator": { "_id": { "$exists": true } } },
             ),
         };
-        let steps_down = std::mem::take(&mut self.steps_down).then(|| self.rng.gen_range(0..100));
+        let steps_down = std::mem::take(&mut self.steps_down).then(|| self.rng.random_range(0..100));
         let (outcome, stepped) = tokio::join!(self.send(db, &sent), self.step_down(steps_down));
         stepped?;
         match outcome {
@@ -215,7 +215,7 @@ impl<'a> Operator<'a> {
             Reshard | Unshard => 3,
             _ => 1,
         };
-        let choice = self.rng.gen_range(0..choices);
+        let choice = self.rng.random_range(0..choices);
         let (key, middle) = match choice {
             1 => (doc! { "k": "hashed" }, doc! { "k": 77_i64 }),
             2 => (doc! { "k": 1, "q": 1 }, doc! { "k": 0, "q": 0 }),

@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::bank::observe::{ask, outcome};
 use headwater_tests::{Cluster, TestEnvironment};
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::checks::Checks;
 use super::operations::Command::*;
@@ -56,15 +56,15 @@ struct Run {
 
 impl Run {
     /// The cases that must succeed, and those that are drawn.
-    fn cases(&self, rng: &mut StdRng) -> (Vec<Case>, Vec<Case>) {
+    fn cases(&self, rng: &mut SmallRng) -> (Vec<Case>, Vec<Case>) {
         let is_from_8_0 = self.version >= "8.0";
         let mut cases = SHORT.to_vec();
         cases.extend(LONG.iter().filter(|_| self.is_long));
         cases.extend(FROM_8_0.iter().filter(|_| self.is_long && is_from_8_0));
         let kinds = &[Absent, Untracked, Sharded, Tracked][..3 + usize::from(is_from_8_0)];
         let mut draw = || {
-            let [kind, of_target] = [(); 2].map(|()| kinds[rng.gen_range(0..kinds.len())]);
-            (cases[rng.gen_range(0..cases.len())].0, kind, of_target)
+            let [kind, of_target] = [(); 2].map(|()| kinds[rng.random_range(0..kinds.len())]);
+            (cases[rng.random_range(0..cases.len())].0, kind, of_target)
         };
         let drawn = (0..DRAWN * usize::from(self.is_long)).map(|_| draw()).collect();
         cases.shuffle(rng);
@@ -73,7 +73,7 @@ impl Run {
 
     async fn go(&self) -> Result<()> {
         let Run { version, seed, .. } = *self;
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(seed);
         let env = TestEnvironment::new().await?;
         // In a long run a third shard comes and goes.
         let shards = 2 - usize::from(self.has_config_shard);
@@ -86,7 +86,7 @@ impl Run {
             cluster.router().await?.admin(transition).await?;
         }
         let (cases, drawn) = self.cases(&mut rng);
-        let mut operator = Operator::new(&cluster, StdRng::seed_from_u64(rng.r#gen())).await?;
+        let mut operator = Operator::new(&cluster, SmallRng::seed_from_u64(rng.random())).await?;
         // The initial sync meets writes and a rename.
         let (headwater, ran) = tokio::join!(protected(&env, &cluster), operator.run((Rename, Sharded, Sharded)));
         let headwater = ran.and(headwater)?;

@@ -6,12 +6,12 @@ use crate::tree::Cursor;
 /// Flushes and compacts `updates` scattered updates of 100 bytes so many times, on a base of 60 MB. Returns for each time the
 /// bytes that were written for each changed one, and the blocks that were read. Three documents share `busy` further updates.
 fn costs_of_scattered_updates(flushes: usize, updates: usize, busy: usize) -> Vec<(f64, f64)> {
-    let (mut fixture, mut rng) = (Fixture::new(), StdRng::seed_from_u64(1));
+    let (mut fixture, mut rng) = (Fixture::new(), SmallRng::seed_from_u64(1));
     (0..100_000).for_each(|id| fixture.insert(id, &"x".repeat(600)));
     fixture.compact_fully();
     let flush = |number| {
         let before = fixture.blocks.traffic();
-        (0..updates).for_each(|_| fixture.update(rng.gen_range(0..100_000), "u", &format!("{number:0100}")));
+        (0..updates).for_each(|_| fixture.update(rng.random_range(0..100_000), "u", &format!("{number:0100}")));
         (0..busy).for_each(|n| fixture.update(n as i32 % 3 * 40_000, "u", &format!("{n:0100}")));
         fixture.flush();
         fixture.compact();
