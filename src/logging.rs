@@ -26,11 +26,12 @@ pub enum LogFormat {
 pub fn start(format: LogFormat, quiet: bool) {
     // At this level the libraries would log every step of theirs. Openraft would log every unreachable node as an error,
     // which status and alerts report already, and every change of the members that it rejects, which the caller handles.
-    // It would warn of every answer that comes too late, as many do while a disk is slow.
+    // It would warn of every answer that comes too late, as many do while a disk is slow, or from a member that has just left.
     let level = if quiet { "warn" } else { "info" };
     let default = &format!(
-        "{level},openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::engine=off,\
-         openraft::raft::impl_raft_blocking_write=off,openraft::raft::responder=off,actix_server=warn"
+        "{level},openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::core::heartbeat=off,\
+         openraft::engine=off,openraft::proposer=off,openraft::raft::api::management=off,openraft::raft::responder=off,\
+         actix_server=warn"
     );
     let requested = std::env::var("HEADWATER_LOG").unwrap_or_default();
     let filter = match written::value(&requested) {

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::command::Command;
 use crate::plan::levels;
 use crate::raft::error::ControlError;
+use crate::raft::leader_of;
 use crate::raft::mail::ProposerMessage;
 use crate::raft::members::Members;
 use crate::raft::node::{Metrics, Node, leads};
@@ -140,6 +141,11 @@ impl Control {
             // Try this member first. If it does not lead, its answer may name the one that does.
             let leader = match serve::submit(Some(&self.mailbox), command.clone()).await {
                 Err(ControlError::NotLeader { leader }) => leader.filter(|leader| *leader != self.node),
+                // This member has lost the lead while it wrote the command.
+                Err(ControlError::Unknown) if leader_of(&activity.vote()) != Some(self.node) => {
+                    error = ControlError::Unknown;
+                    None
+                }
                 other => return other.map(|(response, _)| response),
             };
             if let Some(leader) = leader {

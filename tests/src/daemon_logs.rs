@@ -6,8 +6,9 @@ use std::path::Path;
 use anyhow::Result;
 
 /// A value of `HEADWATER_LOG`: the daemon's default, and every step of its tasks.
-pub const VERBOSE_LOG: &str = "info,openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::engine=off,\
-                               openraft::raft::impl_raft_blocking_write=off,actix_server=warn,headwater_actors=debug";
+pub const VERBOSE_LOG: &str = "info,openraft=warn,openraft::replication=off,openraft::core::raft_core=off,\
+                               openraft::core::heartbeat=off,openraft::engine=off,openraft::proposer=off,\
+                               openraft::raft::api::management=off,actix_server=warn,headwater_actors=debug";
 
 /// The logs of other programs.
 const FOREIGN: [&str; 3] = ["mongod.log", "mongos.log", "minio.log"];

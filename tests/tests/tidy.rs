@@ -188,7 +188,7 @@ const LAYERS_OF_PAST: [&str; 11] = [
 ];
 
 /// Frameworks, and the only crates that may use them.
-const FRAMEWORKS: [(&str, &[&str]); 17] = [
+const FRAMEWORKS: [(&str, &[&str]); 18] = [
     ("actix", &["actors"]),
     ("actix-rt", &["headwater"]),
     ("actix-web", &["service", "headwater", "simulation"]),
@@ -196,6 +196,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("actix-server", &["service"]),
     ("actix-service", &["service"]),
     ("openraft", &["cluster"]),
+    ("openraft-rt-tokio", &["cluster"]),
     ("bincode", &["cluster"]),
     ("sled", &["host"]),
     (

@@ -1,7 +1,7 @@
 //! What this member does with its disk, and whether the cluster is waiting for a slow one.
 //!
-//! This version of openraft does nothing else while it waits for a flush: it sends no heartbeat, answers no call and publishes
-//! no metrics. Whatever must go on meanwhile looks here.
+//! The log store returns only after its flush, and openraft does nothing else meanwhile: it sends no heartbeat, answers no call and
+//! publishes no metrics. Whatever must go on meanwhile looks here.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Vote;
+use super::{Vote, no_vote};
 
 /// A flush that has lasted so long is no longer slow, but hangs. The slowest disk that is supported takes four seconds: two
 /// fsyncs of two seconds each.
@@ -42,7 +42,7 @@ impl Activity {
     pub(crate) fn new(heartbeat: Duration) -> Self {
         Activity {
             heartbeat,
-            vote: watch::Sender::default(),
+            vote: watch::Sender::new(no_vote()),
             flushes: Mutex::new(Flushes {
                 running: 0,
                 since: Instant::now(),

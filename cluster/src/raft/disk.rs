@@ -12,14 +12,13 @@
 //!
 //! Every value is framed with version and checksum. All keys are in one tree, so that batches across them are atomic.
 
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use headwater_host::{ExitReason, Host, Kv, KvError, Op, Pair};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, StorageIOError};
 use serde::{Deserialize, Serialize};
 
-use super::StorageError;
 use super::activity::Activity;
 use super::records::EntryRecord;
 use crate::codec::format_1::raft_shapes as shapes;
@@ -201,16 +200,10 @@ impl Disk {
 
     /// Ends the process if `result` is an error, since the disk can no longer be trusted. In tests the process goes on,
     /// so openraft gets the error too.
-    #[expect(clippy::result_large_err, reason = "openraft takes its error by value")]
-    pub(crate) fn or_stop<T>(
-        &self,
-        subject: ErrorSubject<u64>,
-        verb: ErrorVerb,
-        result: Result<T, DiskError>,
-    ) -> Result<T, StorageError> {
+    pub(crate) fn or_stop<T>(&self, result: Result<T, DiskError>) -> io::Result<T> {
         result.map_err(|error| {
             self.host.exit.exit(ExitReason::Storage(error.exit_text()));
-            StorageIOError::new(subject, verb, AnyError::new(&error)).into()
+            io::Error::other(error)
         })
     }
 }

@@ -1,13 +1,12 @@
-//! Decides when this member stands for election. Every candidacy begins here, but for the one that founds a cluster.
+//! Decides when this member stands for election. Every candidacy begins here, but for the one that founds a cluster, and the one
+//! with which a restarted leader [resumes](super::node).
 //!
-//! openraft's own timer is off, since it knows nothing of disks: it starts elections faster than slow ones store the votes. It
-//! has no pre-vote either. If the others can call a member that cannot call them, as behind a one-sided firewall, that member would
-//! raise its term at every timeout, and its answers would depose every leader that they elect.
+//! openraft's own timer is off, since it knows nothing of disks: it starts elections faster than slow ones store the votes. Its
+//! pre-vote is a call that older releases lack. If the others can call a member that cannot call them, as behind a one-sided firewall,
+//! that member would raise its term at every timeout, and its answers would depose every leader that they elect.
 //!
 //! So no member stands while another voter is storing a vote, hears a leader, or awaits its successor. A follower stands once when its leader falls silent, and after that
 //! only if a majority answers it.
-
-#![expect(clippy::result_large_err, reason = "the error is openraft's, and ends the timer")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use headwater_host::{Entropy, Host, Transport};
-use openraft::error::Fatal;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -25,7 +23,7 @@ use super::activity::Activity;
 use super::network::{CallError, Peer};
 use super::settings::Settings;
 use super::wire::{HEARS_LEADER, KNOWS_OF_ELECTION, Kind, VoteAnswer, VoteCall};
-use super::{LogId, Membership, Raft, Vote, leader_of};
+use super::{Fatal, LogId, Membership, Raft, Vote, leader_of};
 use crate::records::nodes::NodeId;
 
 /// A member whose log is behind waits so many of the longest timeouts more. Within a term, the higher number wins over the longer
@@ -109,7 +107,7 @@ impl Elections {
 
     /// Stands without waiting for the timer, if this member still follows the leader of `followed`. Otherwise an election is
     /// under way or over, and another would only disturb it.
-    pub(crate) async fn stand_against(&self, followed: Vote) -> Result<(), Fatal<u64>> {
+    pub(crate) async fn stand_against(&self, followed: Vote) -> Result<(), Fatal> {
         let is_new = *self.stood_after.lock() != Some(followed);
         if is_new && followed.is_committed() {
             self.stand(followed).await?;
@@ -144,10 +142,11 @@ impl Elections {
     }
 
     /// Stands, unless the vote is no longer `vote`.
-    async fn stand(&self, vote: Vote) -> Result<(), Fatal<u64>> {
+    async fn stand(&self, vote: Vote) -> Result<(), Fatal> {
         if self.activity.vote() == vote {
             *self.stood_after.lock() = Some(vote);
-            self.raft.trigger().elect().await?;
+            let with_pre_vote = false;
+            self.raft.trigger().elect(with_pre_vote).await?;
         }
         Ok(())
     }
@@ -169,7 +168,7 @@ impl Elections {
     }
 
     /// Returns when a member with this vote should stand.
-    async fn until_turn(&self, vote: Vote) -> Result<(), Fatal<u64>> {
+    async fn until_turn(&self, vote: Vote) -> Result<(), Fatal> {
         match leader_of(&vote) {
             Some(leader) if leader == self.node => std::future::pending().await,
             Some(_) => self.until_leader_is_silent().await,
@@ -177,7 +176,7 @@ impl Elections {
         }
     }
 
-    async fn until_leader_is_silent(&self) -> Result<(), Fatal<u64>> {
+    async fn until_leader_is_silent(&self) -> Result<(), Fatal> {
         let silence = self.longest_timeout + self.random_timeout();
         // A former leader may know of its successor from another member, before that one has called.
         let mut earliest = Instant::now() + silence;
@@ -212,7 +211,7 @@ impl Elections {
     }
 
     /// An election has failed if a timeout passes in which it could have ended.
-    async fn until_election_has_failed(&self) -> Result<(), Fatal<u64>> {
+    async fn until_election_has_failed(&self) -> Result<(), Fatal> {
         loop {
             let may_stand = self.may_stand().await?;
             let began = Instant::now();
@@ -239,13 +238,22 @@ impl Elections {
     }
 
     /// Whether this member votes, and does not yield. Raft answers once it has stored all that came before.
-    async fn may_stand(&self) -> Result<bool, Fatal<u64>> {
+    ///
+    /// It votes until its removal is committed: a leader that has removed itself may be the only one with that entry, and the others
+    /// may still need its vote, which it refuses to shorter logs.
+    async fn may_stand(&self) -> Result<bool, Fatal> {
         let node = self.node.0;
         // `with_raft_state` would log an error whenever a new vote ends this wait.
         let (answer, answered) = oneshot::channel();
-        self.raft.external_request(move |state| {
-            let _ = answer.send(state.membership_state.effective().voter_ids().any(|id| id == node));
+        let ask = self.raft.external_request(move |state| {
+            let memberships = &state.membership_state;
+            let mut voters = memberships
+                .effective()
+                .voter_ids()
+                .chain(memberships.committed().voter_ids());
+            let _ = answer.send(voters.any(|id| id == node));
         });
+        ask.await?;
         let is_voter = answered.await.map_err(|_| Fatal::Stopped)?;
 
         let yields = self.is_handing_over.load(Ordering::Relaxed) || Instant::now() < *self.yields_until.lock();
@@ -334,17 +342,18 @@ pub(crate) fn is_majority(members: &BTreeSet<u64>, membership: &Membership) -> b
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
+    use openraft::testing::log_id;
 
     use super::*;
+    use crate::raft::TypeConfig;
 
     fn last(index: u64) -> Option<LogId> {
-        Some(LogId::new(CommittedLeaderId::new(1, 1), index))
+        Some(log_id::<TypeConfig>(1, 1, index))
     }
 
     #[test]
     fn a_member_stands_only_with_a_majority_and_while_nobody_stores_a_vote() {
-        let three = Membership::new(vec![BTreeSet::from([1, 2, 3])], ());
+        let three = Membership::new_with_defaults(vec![BTreeSet::from([1, 2, 3])], []);
         let with = |second, third| prospect(NodeId(1), last(5), &[(2, second), (3, third)].into(), &three);
         let ready = |index| Voter::Ready { last: last(index) };
 
@@ -356,7 +365,7 @@ mod tests {
 
     #[test]
     fn a_change_of_the_members_needs_a_majority_of_both_sets() {
-        let changing = Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])], ());
+        let changing = Membership::new_with_defaults(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])], []);
         assert!(!is_majority(&[1, 2].into(), &changing));
         assert!(is_majority(&[1, 2, 4].into(), &changing));
     }

@@ -1,6 +1,6 @@
 //! Keeps a leader in touch with its followers while a disk is slow.
 //!
-//! openraft sends no heartbeat while it waits for its own flush, or for a follower's answer. The leader then sends
+//! openraft sends no heartbeat while it waits for its own flush, or for the answer to the last one. The leader then sends
 //! *keep-alives*: appends without any content, which every release takes as a heartbeat. A follower that waits for its own disk
 //! answers them at once ([`super::serve`]), so the leader can tell it from one that is gone.
 //!
@@ -152,9 +152,13 @@ impl KeepAlive {
     }
 
     /// Whether this member leads several, but no majority has answered either its heartbeats or its keep-alives for so long that
-    /// it can commit nothing. This version of openraft does not step down by itself.
+    /// it can commit nothing. openraft does not step down by itself.
     pub(crate) fn is_partitioned(&self, metrics: &Metrics) -> bool {
         let metrics = metrics.borrow();
+        #[expect(
+            deprecated,
+            reason = "its successor ages between two metrics, so the lead would end without a notification"
+        )]
         let silence = Duration::from_millis(metrics.millis_since_quorum_ack.unwrap_or_default());
         if !metrics.state.is_leader() || silence <= PARTITIONED_AFTER {
             return false;

@@ -3,21 +3,21 @@
 //! What is acknowledged is durable: votes and appended entries are flushed before openraft is notified. The log has no
 //! gaps: an append that would make one is refused, and a gap on the disk ends the process.
 //!
-//! `purge` waits until the durable control image covers what is to be removed. This version of openraft asks for a
-//! purge without waiting until the image that it just received is installed; a crash in between would leave a node that
-//! has neither the entries nor an image of them. The simulation found this in 3 of 4000 seeds.
+//! `purge` waits until the durable control image covers what is to be removed, and does not rely on openraft for that. A crash
+//! between a purge and the installation of a received image would leave a node that has neither the entries nor an image of them.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::RangeBounds;
 
 use headwater_host::Op;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::watch;
 
 use super::disk::{COMMITTED, Disk, DiskError, GapPolicy, PURGED, VOTE, log_key, put};
 use super::records::{EntryRecord, LogIdRecord, VoteRecord};
-use super::{Entry, LogId, StorageError, TypeConfig, Vote};
+use super::{Entry, LogId, TypeConfig, Vote};
 
 /// The log. Clones read the same one.
 #[derive(Clone)]
@@ -28,8 +28,6 @@ pub(crate) struct LogStore {
     /// `None` only in openraft's own tests for storages, whose logs have gaps and are purged beyond what was applied:
     /// neither is checked there.
     covered: Option<watch::Receiver<u64>>,
-    /// Whether the stored vote is read as not yet won.
-    has_resigned: bool,
 }
 
 impl LogStore {
@@ -40,7 +38,6 @@ impl LogStore {
         let store = LogStore {
             disk: disk.clone(),
             covered,
-            has_resigned: false,
         };
 
         let purged = store.purged()?;
@@ -62,16 +59,13 @@ impl LogStore {
             )));
         }
 
-        disk.get::<VoteRecord>(VOTE)?;
+        store.vote()?;
         Ok(store)
     }
 
-    /// Keeps `node` from resuming the lead that it had before its restart, and returns whether it had one. If its disk was set
-    /// back, it would write other entries under ids that its followers already have. An election compares the logs first.
-    pub(crate) fn resign(&mut self, node: u64) -> Result<bool, DiskError> {
-        let vote = self.disk.get::<VoteRecord>(VOTE)?;
-        self.has_resigned = vote.is_some_and(|vote| vote.committed && vote.node == node);
-        Ok(self.has_resigned)
+    /// The stored vote.
+    pub(crate) fn vote(&self) -> Result<Option<Vote>, DiskError> {
+        Ok(self.disk.get::<VoteRecord>(VOTE)?.map(Vote::from))
     }
 
     fn gap_policy(&self) -> GapPolicy {
@@ -159,82 +153,59 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let entries = self.disk.or_stop(
-            ErrorSubject::Logs,
-            ErrorVerb::Read,
-            self.disk.entries(range, self.gap_policy()),
-        )?;
+    ) -> io::Result<Vec<Entry>> {
+        let entries = self.disk.or_stop(self.disk.entries(range, self.gap_policy()))?;
         Ok(entries.into_iter().map(Entry::from).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.disk.or_stop(self.vote())
     }
 }
 
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        self.disk.or_stop(ErrorSubject::Logs, ErrorVerb::Read, self.state())
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        self.disk.or_stop(self.state())
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let written = self.store_vote(vote).await;
-        self.disk.or_stop(ErrorSubject::Vote, ErrorVerb::Write, written)
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.disk.or_stop(self.store_vote(vote).await)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.disk.get::<VoteRecord>(VOTE);
-        let vote = self.disk.or_stop(ErrorSubject::Vote, ErrorVerb::Read, vote)?;
-        let vote = vote.map(|vote| {
-            let committed = vote.committed && !self.has_resigned;
-            Vote::from(VoteRecord { committed, ..vote })
-        });
-
-        self.disk.activity.set_vote(vote.unwrap_or_default());
-        Ok(vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         // Not flushed: a node that loses this position learns it again from the leader.
         let record = committed.map(LogIdRecord::from);
         let written = put(COMMITTED, &record).and_then(|op| self.disk.write(vec![op]));
-        self.disk.or_stop(ErrorSubject::Logs, ErrorVerb::Write, written)
+        self.disk.or_stop(written)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        let committed = self.disk.get::<Option<LogIdRecord>>(COMMITTED);
-        let committed = self.disk.or_stop(ErrorSubject::Logs, ErrorVerb::Read, committed)?;
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let committed = self.disk.or_stop(self.disk.get::<Option<LogIdRecord>>(COMMITTED))?;
         Ok(committed.flatten().map(LogId::from))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<EntryRecord> = entries.into_iter().map(|entry| EntryRecord::from(&entry)).collect();
-        let appended = self.append_entries(&entries).await;
-        let appended = self.disk.or_stop(ErrorSubject::Logs, ErrorVerb::Write, appended);
-
-        callback.log_io_completed(
-            appended
-                .as_ref()
-                .map(|_| ())
-                .map_err(|error| std::io::Error::other(error.to_string())),
-        );
-        appended
+        self.disk.or_stop(self.append_entries(&entries).await)?;
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, id: LogId) -> Result<(), StorageError> {
-        self.disk
-            .or_stop(ErrorSubject::Log(id), ErrorVerb::Delete, self.truncate_from(id.index))
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        self.disk.or_stop(self.truncate_from(last_kept.next_index()))
     }
 
-    async fn purge(&mut self, id: LogId) -> Result<(), StorageError> {
-        let purged = self.purge_through(id).await;
-        self.disk.or_stop(ErrorSubject::Log(id), ErrorVerb::Delete, purged)
+    async fn purge(&mut self, id: LogId) -> io::Result<()> {
+        self.disk.or_stop(self.purge_through(id).await)
     }
 }

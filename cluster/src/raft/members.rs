@@ -3,16 +3,15 @@
 //! A change of the membership has two steps. A leader that crashes between them leaves a cluster that needs a majority
 //! of both memberships, so the next leader completes the change. Only nodes that vote in both count as voters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use headwater_host::{Host, Transport};
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::raft::ClientWriteResponse;
-use openraft::{BasicNode, ChangeMembers, ServerState};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{BasicNode, ChangeMembers, EntryPayload, Precondition, ServerState};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +22,8 @@ use super::keep_alive::KeepAlive;
 use super::network::{CallError, Peer};
 use super::runtime::within;
 use super::wire::{Kind, SubmitAnswer};
-use super::{Raft, TypeConfig, leader_of};
+use super::writes::{WriteResult, until_accepted};
+use super::{Membership, Raft, leader_of};
 use crate::command::Command;
 use crate::records::nodes::NodeId;
 
@@ -41,8 +41,6 @@ const TIMEOUTS_AFTER_HANDOVER: u32 = 6;
 
 /// An argument of openraft's `change_membership`: a node that loses its vote leaves the cluster altogether.
 const KEEP_AS_LEARNERS: bool = false;
-
-type ChangeResult = Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
 
 /// Changes the membership and the leader, and calls other members.
 pub(crate) struct Members {
@@ -89,8 +87,8 @@ impl Members {
     pub(crate) async fn finish_membership_change(&self) {
         if self.is_changing() {
             tracing::trace!(target: "mark", "raft: an open change of the members was finished");
-            let settled = self.change(self.raft.change_membership(self.voters(), KEEP_AS_LEARNERS));
-            if let Err(error) = settled.await {
+            let voters = self.voters();
+            if let Err(error) = self.change(|| self.set_voters(&voters)).await {
                 tracing::info!(%error, "a change of the members is not complete yet");
             }
         }
@@ -108,13 +106,12 @@ impl Members {
         if is_needed || self.is_changing() {
             let member = BasicNode::new(address);
             let waits_for_catch_up = true;
-            self.change(self.raft.add_learner(node.0, member, waits_for_catch_up))
+            self.change(|| self.raft.add_learner(node.0, member.clone(), waits_for_catch_up))
                 .await?;
             voters = self.voters();
             voters.insert(node.0);
             voters.retain(|id| !former.contains(&NodeId(*id)));
-            self.change(self.raft.change_membership(voters.clone(), KEEP_AS_LEARNERS))
-                .await?;
+            self.change(|| self.set_voters(&voters)).await?;
         }
         Ok(voters.into_iter().map(NodeId).collect())
     }
@@ -126,7 +123,7 @@ impl Members {
             return Err(ControlError::Membership("the last node cannot leave".to_owned()));
         }
         if is_needed || self.is_changing() {
-            return self.change(self.raft.change_membership(voters, KEEP_AS_LEARNERS)).await;
+            return self.change(|| self.set_voters(&voters)).await;
         }
 
         // A learner is a member that has no vote yet.
@@ -141,19 +138,43 @@ impl Members {
         if is_learner {
             let learner = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
             return self
-                .change(self.raft.change_membership(learner, KEEP_AS_LEARNERS))
+                .change(|| self.raft.change_membership(learner.clone(), KEEP_AS_LEARNERS))
                 .await;
         }
         Ok(())
     }
 
-    /// Awaits a change of the membership, with a time limit.
-    async fn change(&self, change: impl Future<Output = ChangeResult>) -> Result<(), ControlError> {
+    /// Takes the steps that remain until exactly `voters` vote. openraft would skip the first one where the majorities overlap, and
+    /// a new voter would then count before it is known to answer.
+    async fn set_voters(&self, voters: &BTreeSet<u64>) -> WriteResult {
+        let present = self.raft.metrics().borrow().membership_config.clone();
+        if let [former] = &present.get_joint_config()[..]
+            && former != voters
+        {
+            let nodes: BTreeMap<_, _> = present.nodes().map(|(id, node)| (*id, node.clone())).collect();
+            // If a voter is no member, openraft's own change reports that.
+            if let Ok(both) = Membership::new(vec![former.clone(), voters.clone()], nodes) {
+                let is_unchanged = Precondition::LastMembershipLogId {
+                    last_membership_log_id: *present.log_id(),
+                };
+                self.raft
+                    .append_membership(both, EntryPayload::Blank, [is_unchanged])
+                    .await?;
+            }
+        }
+        self.raft.change_membership(voters.clone(), KEEP_AS_LEARNERS).await
+    }
+
+    /// Carries out a change of the membership, with a time limit.
+    async fn change<F: Future<Output = WriteResult>>(&self, change: impl Fn() -> F) -> Result<(), ControlError> {
+        let change = until_accepted(change);
         let slow =
             || "no majority of the nodes agreed in time; check `headwater cluster status`, and try again".to_owned();
         match within(&self.host, self.activity.within(CHANGE_PATIENCE, change)).await {
             Some(Ok(_)) => Ok(()),
-            Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
+            Some(Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to),
+            ))) => Err(ControlError::NotLeader {
                 leader: to.leader_id.map(NodeId),
             }),
             Some(Err(error)) => Err(ControlError::Membership(error.to_string())),
@@ -218,7 +239,7 @@ impl Members {
         self.raft.runtime_config().heartbeat(!is_handing_over);
     }
 
-    /// This version of openraft cannot transfer leadership. So the leader sends no heartbeats until the others may
+    /// Older releases lack openraft's call that transfers leadership. So the leader sends no heartbeats until the others may
     /// vote, and asks one of them to stand for election.
     pub(crate) async fn disable_elections(&self, successor: Option<NodeId>) {
         let mut others: Vec<u64> = self.voters().into_iter().filter(|id| *id != self.node.0).collect();

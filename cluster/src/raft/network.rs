@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::{Transport, TransportError};
-use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{BasicNode, OptionalSend};
 
 use super::activity::FLUSH_PATIENCE;
@@ -26,7 +26,8 @@ pub(crate) struct Network {
     pub keep_alive: Arc<KeepAlive>,
 }
 
-/// The way by which Raft calls a peer. Each call gives the peer time to flush it.
+/// The way by which Raft calls a peer. Each call gives the peer time to flush it: openraft allows an append one
+/// heartbeat and a vote one election timeout, but leaves it to us to end a call.
 pub(crate) struct Link {
     peer: Peer,
     keep_alive: Arc<KeepAlive>,
@@ -48,6 +49,8 @@ pub(crate) enum CallError {
     Late(u64),
     #[error("peer {peer} rejected the request: {reason}")]
     Refused { peer: u64, reason: String },
+    #[error("the answer of peer {0} does not fit the request")]
+    Unfitting(u64),
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -82,7 +85,7 @@ impl Peer {
     }
 }
 
-impl<E: std::error::Error> From<CallError> for RPCError<u64, BasicNode, RaftError<u64, E>> {
+impl From<CallError> for RPCError<TypeConfig> {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Transport(_) => RPCError::Unreachable(Unreachable::new(&error)),
@@ -91,7 +94,7 @@ impl<E: std::error::Error> From<CallError> for RPCError<u64, BasicNode, RaftErro
     }
 }
 
-impl From<CallError> for StreamingError<TypeConfig, Fatal<u64>> {
+impl From<CallError> for StreamingError<TypeConfig> {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Transport(_) => StreamingError::Unreachable(Unreachable::new(&error)),
@@ -106,12 +109,15 @@ impl Link {
     }
 }
 
-impl RaftNetwork<TypeConfig> for Link {
+/// `pre_vote` and `transfer_leader` keep their defaults, which send nothing.
+impl RaftNetworkV2<TypeConfig> for Link {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         if self.keep_alive.is_silent(call.vote) {
             return Err(RPCError::Unreachable(Unreachable::new(&CallError::Late(self.peer.id))));
         }
@@ -122,14 +128,14 @@ impl RaftNetwork<TypeConfig> for Link {
             answer = self.call(Kind::Append, &append, option) => answer?,
             () = self.keep_alive.until_lost(self.peer.id, call.vote) => return Err(CallError::Late(self.peer.id).into()),
         };
-        Ok(answer.into())
+        Ok(answer.result_of(&call).ok_or(CallError::Unfitting(self.peer.id))?)
     }
 
     async fn vote(
         &mut self,
-        call: VoteRequest<u64>,
+        call: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let answer: VoteAnswer = self.call(Kind::Vote, &VoteCall::from(&call), option).await?;
         Ok(answer.into())
     }
@@ -140,12 +146,12 @@ impl RaftNetwork<TypeConfig> for Link {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let meta = (&snapshot.meta).into();
         let call = ImageCall {
             vote: (&vote).into(),
             meta,
-            data: *snapshot.snapshot,
+            data: snapshot.snapshot,
         };
         let answer: VoteRecord = tokio::select! {
             biased;
@@ -156,7 +162,7 @@ impl RaftNetwork<TypeConfig> for Link {
         Ok(SnapshotResponse::new(answer.into()))
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use headwater_host::{ExitReason, Host, Kv, Task, TaskEnded};
 use headwater_model::limits;
-use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
-use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy, StorageHelper};
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::{BasicNode, RaftMetrics, ReadPolicy, ServerState, SnapshotPolicy, StorageHelper};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
 
-use super::Raft;
 use super::activity::Activity;
 use super::disk::Disk;
 use super::elections::Elections;
@@ -28,12 +27,14 @@ use super::runtime::{spawn_vital, within};
 use super::serve::Server;
 use super::settings::Settings;
 use super::state_machine::StateMachine;
+use super::writes::until_accepted;
+use super::{Commands, Fatal, Raft, TypeConfig, Vote, leader_of, no_vote};
 use crate::command::Command;
 use crate::records::nodes::NodeId;
 use crate::records::response::Response;
 use crate::state::State;
 
-pub(crate) type Metrics = watch::Receiver<RaftMetrics<u64, BasicNode>>;
+pub(crate) type Metrics = watch::Receiver<RaftMetrics<TypeConfig>>;
 
 /// A running member.
 pub(crate) struct Node {
@@ -64,11 +65,16 @@ impl Node {
         let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
 
         let restart = Restart::of(id, &mut log, &mut machine, &settings).await?;
-        let must_resign = restart != Restart::Resume;
-        let has_resigned = must_resign && log.resign(id.0).map_err(|error| failed(&error))?;
+        let vote = log.vote().map_err(|error| failed(&error))?.unwrap_or_else(no_vote);
+        let has_led = leader_of(&vote) == Some(id);
+        // Like openraft, this member forgets that it has won its last election.
+        activity.set_vote(Vote {
+            committed: vote.committed && !has_led,
+            ..vote
+        });
 
         let state = machine.watch();
-        let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);
+        let config = Arc::new(config(&settings, restart).validate().map_err(|error| failed(&error))?);
         let keep_alive = Arc::new(KeepAlive::new(id, activity.clone(), &settings));
         let network = Network {
             transport: settings.transport.clone(),
@@ -84,11 +90,11 @@ impl Node {
                 "this daemon's directory is older than the store: it waits for daemons that have joined since"
             );
             elections.yield_for(TIMEOUTS_FOR_OTHERS);
-        } else if has_resigned {
+        } else if restart == Restart::Resign && has_led {
             // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
             elections.yield_for(1);
         }
-        let timers = [
+        let timers = vec![
             spawn_vital(host, elections.clone().run()),
             spawn_vital(host, keep_alive.clone().run(raft.metrics())),
         ];
@@ -128,7 +134,7 @@ impl Node {
             deferred: None,
             writing: members.writing.clone(),
             disk,
-            _timers: timers,
+            timers,
         };
         proposer.spawn(host);
 
@@ -146,13 +152,13 @@ impl Node {
 /// calls every member.
 const TIMEOUTS_FOR_OTHERS: u32 = 10;
 
-/// How a member begins. If its disk was set back and it resumed its lead, it would write other entries under ids that its
-/// followers already have.
+/// How a member begins. A former leader always needs a new election: if its disk was set back and it resumed its term, it would
+/// write other entries under ids that its followers already have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Restart {
-    /// It continues as it ended: it has no vote, or it is the only voter and its disk is current.
+    /// If it has led, it stands at once: it has no vote, or it is the only voter and its disk is current.
     Resume,
-    /// It is one of several voters, and must win an election to lead. An election compares the logs.
+    /// It is one of several voters, and waits for its timer. An election compares the logs.
     Resign,
     /// Its disk shows it as the only voter, but is older than the store. Others may have joined since, and would call it.
     AwaitOthers,
@@ -185,13 +191,17 @@ impl Restart {
     }
 }
 
-fn config(settings: &Settings) -> openraft::Config {
+fn config(settings: &Settings, restart: Restart) -> openraft::Config {
     openraft::Config {
         cluster_name: "headwater".to_owned(),
         heartbeat_interval: settings.heartbeat_ms,
         election_timeout_min: settings.election_min_ms,
         election_timeout_max: settings.election_max_ms,
         enable_elect: false,
+        enable_pre_vote: Some(false),
+        enable_leader_restore: Some(restart == Restart::Resume),
+        // A leader repairs a follower whose disk was set back.
+        allow_log_reversion: Some(true),
         install_snapshot_timeout: settings.image_timeout_ms,
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.entries_between_images),
@@ -224,7 +234,7 @@ async fn begin_cluster(raft: &Raft, settings: &Settings) -> Result<(), ControlEr
 
 async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, ControlError> {
     let alone =
-        move |state: &openraft::RaftState<u64, BasicNode, _>| state.membership_state.effective().voter_ids().eq([id.0]);
+        move |state: &openraft::RaftState<TypeConfig>| state.membership_state.effective().voter_ids().eq([id.0]);
     let alone = raft.with_raft_state(alone).await;
     alone.map_err(|error| ControlError::Start(error.to_string()))
 }
@@ -236,7 +246,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// metrics, because every question causes one.
 async fn wait_until_leader(raft: &Raft) -> Result<(), ControlError> {
     loop {
-        match raft.ensure_linearizable().await {
+        match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(_) => return Ok(()),
             Err(RaftError::Fatal(fatal)) => return Err(ControlError::Start(fatal.to_string())),
             Err(RaftError::APIError(_)) => sleep(LEADER_POLL_INTERVAL).await,
@@ -262,7 +272,7 @@ struct Proposer {
     writing: Arc<Mutex<()>>,
     disk: Disk,
     /// The tasks of elections and keep-alives, which end with this one.
-    _timers: [Task<()>; 2],
+    timers: Vec<Task<()>>,
 }
 
 /// When the runtime shuts down, Raft's task is dropped a few scheduler turns before this one. So this task yields so
@@ -318,6 +328,8 @@ impl Proposer {
         };
 
         self.mailbox.close();
+        // openraft logs an error for every question that comes after its end.
+        self.timers.clear();
         // Raft's task may have panicked; this no longer matters.
         let _ = self.raft.shutdown().await;
         if let Err(error) = self.disk.flush().await {
@@ -395,17 +407,18 @@ impl Proposer {
     /// Writes one entry, and returns the responses and its index. After `Unknown`, the entry may or may not take effect.
     async fn write(&self, commands: Vec<Command>) -> Result<(Vec<Response>, u64), ControlError> {
         let _writing = self.writing.lock().await;
-        let write = self.raft.client_write(commands);
+        let write = until_accepted(|| self.raft.client_write(Commands(commands.clone())));
         match self.disk.activity.within(self.settings.submit_timeout, write).await {
             Some(Ok(written)) => Ok((written.data, written.log_id.index)),
             Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {
                 leader: to.leader_id.map(NodeId),
             }),
+            // This includes an entry that a later leader has replaced here, since yet another one may still commit it.
             Some(Err(_)) | None => Err(ControlError::Unknown),
         }
     }
 
-    fn exit_process(&self, fatal: Fatal<u64>) {
+    fn exit_process(&self, fatal: Fatal) {
         let reason = match &fatal {
             Fatal::StorageError(error) => ExitReason::Storage(error.to_string()),
             Fatal::Panicked | Fatal::Stopped => ExitReason::Defect(format!("Raft has ended: {fatal}")),

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
+use openraft::{BasicNode, EntryPayload};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use super::{Commands, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use crate::codec::format_1::raft_shapes as shapes;
 use crate::codec::{Shape, Stored};
 use crate::command::Command;
@@ -54,6 +54,7 @@ pub(crate) struct MetaRecord {
     pub last: Option<LogIdRecord>,
     pub membership_at: Option<LogIdRecord>,
     pub membership: MembershipRecord,
+    /// Nothing depends on it. It follows from `last`.
     pub name: String,
 }
 
@@ -89,7 +90,11 @@ impl From<LogId> for LogIdRecord {
 
 impl From<LogIdRecord> for LogId {
     fn from(id: LogIdRecord) -> Self {
-        LogId::new(CommittedLeaderId::new(id.term, id.node), id.index)
+        let leader = LeaderId {
+            term: id.term,
+            node_id: id.node,
+        };
+        LogId::new(leader, id.index)
     }
 }
 
@@ -123,12 +128,13 @@ impl From<&Membership> for MembershipRecord {
 }
 
 impl From<MembershipRecord> for Membership {
+    #[expect(clippy::expect_used, reason = "every voter gets a node here")]
     fn from(record: MembershipRecord) -> Self {
-        let nodes = record
-            .addresses
-            .into_iter()
-            .map(|(id, address)| (id, BasicNode::new(address)));
-        Membership::new(record.voters, nodes.collect::<BTreeMap<_, _>>())
+        // openraft demands an address of every voter.
+        let unknown = record.voters.iter().flatten().map(|id| (*id, String::new()));
+        let addresses = unknown.chain(record.addresses);
+        let nodes: BTreeMap<_, _> = addresses.map(|(id, address)| (id, BasicNode::new(address))).collect();
+        Membership::new(record.voters, nodes).expect("every voter has a node")
     }
 }
 
@@ -136,7 +142,7 @@ impl From<&Entry> for EntryRecord {
     fn from(entry: &Entry) -> Self {
         let payload = match &entry.payload {
             EntryPayload::Blank => PayloadRecord::Blank,
-            EntryPayload::Normal(commands) => PayloadRecord::Commands(commands.clone()),
+            EntryPayload::Normal(commands) => PayloadRecord::Commands(commands.0.clone()),
             EntryPayload::Membership(membership) => PayloadRecord::Membership(membership.into()),
         };
         EntryRecord {
@@ -150,7 +156,7 @@ impl From<EntryRecord> for Entry {
     fn from(record: EntryRecord) -> Self {
         let payload = match record.payload {
             PayloadRecord::Blank => EntryPayload::Blank,
-            PayloadRecord::Commands(commands) => EntryPayload::Normal(commands),
+            PayloadRecord::Commands(commands) => EntryPayload::Normal(Commands(commands)),
             PayloadRecord::Membership(membership) => EntryPayload::Membership(membership.into()),
         };
         Entry {
@@ -162,11 +168,16 @@ impl From<EntryRecord> for Entry {
 
 impl From<&SnapshotMeta> for MetaRecord {
     fn from(meta: &SnapshotMeta) -> Self {
+        let last = meta.last_log_id.map(LogIdRecord::from);
+        let name = match last {
+            Some(LogIdRecord { term, node, index }) => format!("through T{term}-N{node}-{index}"),
+            None => "through nothing".to_owned(),
+        };
         MetaRecord {
-            last: meta.last_log_id.map(LogIdRecord::from),
+            last,
             membership_at: meta.last_membership.log_id().map(LogIdRecord::from),
             membership: meta.last_membership.membership().into(),
-            name: meta.snapshot_id.clone(),
+            name,
         }
     }
 }
@@ -176,7 +187,6 @@ impl From<MetaRecord> for SnapshotMeta {
         SnapshotMeta {
             last_log_id: record.last.map(LogId::from),
             last_membership: StoredMembership::new(record.membership_at.map(LogId::from), record.membership.into()),
-            snapshot_id: record.name,
         }
     }
 }

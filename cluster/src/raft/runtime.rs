@@ -6,18 +6,18 @@
 //! production, and into the simulated process in a simulation, where they end with it. Nothing depends on a thread or a
 //! `LocalSet`.
 
-use std::fmt;
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::{DetachedTask, Entropy, Exit, ExitReason, Host, Spawn, Task, TaskEnded, spawn};
 use openraft::AsyncRuntime;
-use openraft::async_runtime::AsyncOneshotSendExt;
-use rand_of_openraft::RngCore;
-use tokio::sync::oneshot;
-
-use super::activity::FLUSH_PATIENCE;
+use openraft::rt::watch::{RecvError, SendError};
+use openraft::rt::{Watch, WatchReceiver, WatchSender};
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
+use rand::TryRng;
+use tokio::sync::watch;
 
 #[derive(Clone)]
 struct HostHandles {
@@ -64,49 +64,77 @@ pub(crate) fn spawn_vital(host: &Host, work: impl Future<Output = ()> + Send + '
     host.spawn(within(host, HostHandles::of(host).exit_on_panic(work)))
 }
 
-/// The runtime for openraft, which uses the host of the current task.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// The runtime for openraft. Tasks and random numbers come from the host of the current task; time and channels are tokio's.
+#[derive(Debug)]
 pub(crate) struct AppRuntime;
 
-/// The sending half of a oneshot channel.
-pub(crate) struct Sender<T>(oneshot::Sender<T>);
+/// Tokio's watch channels without a wrapper, so that readers of the metrics need no trait of openraft.
+pub(crate) struct PlainWatch;
 
-impl<T> fmt::Debug for Sender<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sender")
+impl Watch for PlainWatch {
+    type Sender<T: Send + Sync> = watch::Sender<T>;
+    type Receiver<T: Send + Sync> = watch::Receiver<T>;
+    type Ref<'a, T: Send + 'a> = watch::Ref<'a, T>;
+
+    fn channel<T: Send + Sync>(initial: T) -> (watch::Sender<T>, watch::Receiver<T>) {
+        watch::channel(initial)
     }
 }
 
-impl<T: Send> AsyncOneshotSendExt<T> for Sender<T> {
-    fn send(self, value: T) -> Result<(), T> {
-        self.0.send(value)
+impl<T: Send + Sync> WatchSender<PlainWatch, T> for watch::Sender<T> {
+    fn send(&self, value: T) -> Result<(), SendError<T>> {
+        watch::Sender::send(self, value).map_err(|error| SendError(error.0))
+    }
+
+    fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
+        watch::Sender::send_if_modified(self, modify)
+    }
+
+    fn borrow_watched(&self) -> watch::Ref<'_, T> {
+        self.borrow()
+    }
+
+    fn subscribe(&self) -> watch::Receiver<T> {
+        watch::Sender::subscribe(self)
+    }
+}
+
+impl<T: Send + Sync> WatchReceiver<PlainWatch, T> for watch::Receiver<T> {
+    async fn changed(&mut self) -> Result<(), RecvError> {
+        watch::Receiver::changed(self).await.map_err(|_| RecvError(()))
+    }
+
+    fn borrow_watched(&self) -> watch::Ref<'_, T> {
+        self.borrow()
+    }
+
+    fn borrow_and_update(&mut self) -> watch::Ref<'_, T> {
+        watch::Receiver::borrow_and_update(self)
     }
 }
 
 /// Random numbers from the host.
 pub(crate) struct HostRng(Option<Arc<dyn Entropy>>);
 
-impl RngCore for HostRng {
-    fn next_u32(&mut self) -> u32 {
-        self.next_u64() as u32
+impl TryRng for HostRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(self.try_next_u64()? as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         let mut bytes = [0; 8];
-        self.fill_bytes(&mut bytes);
-        u64::from_le_bytes(bytes)
+        self.try_fill_bytes(&mut bytes)?;
+        Ok(u64::from_le_bytes(bytes))
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         match &self.0 {
             Some(entropy) => entropy.fill(bytes),
             // Only election timeouts are drawn from here, and the shortest one is safe.
             None => bytes.fill(0),
         }
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_of_openraft::Error> {
-        self.fill_bytes(bytes);
         Ok(())
     }
 }
@@ -120,31 +148,37 @@ impl Spawn for DroppingSpawner {
     }
 }
 
+/// The trait's method tracks its caller. This function does not, so that the host sees this file as the origin of the task.
+fn spawn_detached<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> DetachedTask<T> {
+    // openraft drops handles as it would those of tokio, and ends its tasks by messages.
+    match CURRENT_HOST.try_with(Clone::clone) {
+        Ok(handles) => {
+            let work = Box::pin(CURRENT_HOST.scope(handles.clone(), future));
+            spawn::spawn(handles.spawn.as_ref(), handles.clone().exit_on_panic(work)).detach()
+        }
+        Err(_) => spawn::spawn(&DroppingSpawner, future).detach(),
+    }
+}
+
 impl AsyncRuntime for AppRuntime {
     type JoinError = TaskEnded;
     type JoinHandle<T: Send + 'static> = DetachedTask<T>;
     type Sleep = tokio::time::Sleep;
-    type Instant = tokio::time::Instant;
+    type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + Send> = tokio::time::Timeout<T>;
     type ThreadLocalRng = HostRng;
-    type OneshotSender<T: Send> = Sender<T>;
-    type OneshotReceiver<T: Send> = oneshot::Receiver<T>;
-    type OneshotReceiverError = oneshot::error::RecvError;
+    type Mpsc = TokioMpsc;
+    type Watch = PlainWatch;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: Send + 'static> = TokioMutex<T>;
 
     fn spawn<T>(future: T) -> DetachedTask<T::Output>
     where
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        // openraft drops handles as it would those of tokio, and ends its tasks by messages.
-        match CURRENT_HOST.try_with(Clone::clone) {
-            Ok(handles) => {
-                let work = Box::pin(CURRENT_HOST.scope(handles.clone(), future));
-                spawn::spawn(handles.spawn.as_ref(), handles.clone().exit_on_panic(work)).detach()
-            }
-            Err(_) => spawn::spawn(&DroppingSpawner, future).detach(),
-        }
+        spawn_detached(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -152,16 +186,15 @@ impl AsyncRuntime for AppRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline)
+        TokioRuntime::sleep_until(deadline)
     }
 
-    /// openraft gives an append one heartbeat and a vote one election timeout, which leaves the peer no time to flush either.
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout(duration + FLUSH_PATIENCE, future)
+        tokio::time::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(error: &TaskEnded) -> bool {
@@ -172,8 +205,12 @@ impl AsyncRuntime for AppRuntime {
         HostRng(CURRENT_HOST.try_with(|handles| handles.entropy.clone()).ok())
     }
 
-    fn oneshot<T: Send>() -> (Sender<T>, oneshot::Receiver<T>) {
-        let (sender, receiver) = oneshot::channel();
-        (Sender(sender), receiver)
+    fn new(_threads: usize) -> Self {
+        AppRuntime
+    }
+
+    /// Only openraft's helpers for tests call this.
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        TokioRuntime::run(future)
     }
 }

@@ -103,7 +103,7 @@ impl Server {
 
         let snapshot = Snapshot {
             meta: call.meta.into(),
-            snapshot: Box::new(call.data),
+            snapshot: call.data,
         };
         let answer = self.raft.install_full_snapshot(call.vote.into(), snapshot).await;
         answer

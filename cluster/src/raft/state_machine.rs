@@ -5,17 +5,19 @@
 //!
 //! What openraft calls a snapshot is that image. It has nothing to do with the snapshots of backups.
 
+use std::io;
 use std::sync::Arc;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::disk::{Disk, DiskError, GapPolicy};
 use super::image;
 use super::records::MetaRecord;
-use super::{Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
+use super::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::apply::apply;
 use crate::codec;
 use crate::records::response::Response;
@@ -91,6 +93,14 @@ impl StateMachine {
         Ok(applied.state)
     }
 
+    /// Applies entries, publishes the new state, and returns the responses to each entry.
+    pub(crate) fn carry_out(&self, entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Response>> {
+        let mut applied = self.0.applied.lock();
+        let responses = entries.into_iter().map(|entry| applied.carry_out(entry)).collect();
+        self.0.published.send_replace(applied.state.clone());
+        responses
+    }
+
     async fn write_image(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
         let _guard = self.0.writing.lock().await;
         image::write(&self.0.disk, MetaRecord::from(meta), data).await?;
@@ -123,7 +133,7 @@ impl Applied {
             EntryPayload::Blank => Vec::new(),
             EntryPayload::Normal(commands) => {
                 let state = Arc::make_mut(&mut self.state);
-                commands.iter().map(|command| apply(state, command)).collect()
+                commands.0.iter().map(|command| apply(state, command)).collect()
             }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -143,22 +153,27 @@ fn applied_from(meta: &SnapshotMeta, data: &[u8]) -> Result<Applied, DiskError> 
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.0.applied.lock();
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Vec<Response>>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut applied = self.0.applied.lock();
-        let answers = entries.into_iter().map(|entry| applied.carry_out(entry)).collect();
-        self.0.published.send_replace(applied.state.clone());
-        Ok(answers)
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+
+        // The state is published first, so that a submitter finds the effect of its command there.
+        for (responses, responder) in self.carry_out(entries).into_iter().zip(responders) {
+            if let Some(responder) = responder {
+                responder.send(responses);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -168,51 +183,34 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, StorageError> {
-        Ok(Box::default())
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
+        self.0.disk.or_stop(self.install(meta, &data).await)
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Box<Vec<u8>>) -> Result<(), StorageError> {
-        let installed = self.install(meta, &data).await;
-        self.0.disk.or_stop(
-            ErrorSubject::Snapshot(Some(meta.signature())),
-            ErrorVerb::Write,
-            installed,
-        )
-    }
-
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let image = image::read(&self.0.disk);
-        let image = self
-            .0
-            .disk
-            .or_stop(ErrorSubject::Snapshot(None), ErrorVerb::Read, image)?;
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let image = self.0.disk.or_stop(image::read(&self.0.disk))?;
         Ok(image.map(|(meta, data)| Snapshot {
             meta: meta.into(),
-            snapshot: Box::new(data),
+            snapshot: data,
         }))
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Builder { machine, applied } = self;
-        let last = applied.last.map_or("nothing".to_owned(), |id| id.to_string());
         let meta = SnapshotMeta {
             last_log_id: applied.last,
             last_membership: applied.membership.clone(),
-            snapshot_id: format!("through {last}"),
         };
 
         let built = match codec::encode(&*applied.state) {
             Ok(data) => machine.write_image(&meta, &data).await.map(|()| data),
             Err(error) => Err(DiskError::from(error)),
         };
-        let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        let data = machine.0.disk.or_stop(subject, ErrorVerb::Write, built)?;
-        Ok(Snapshot {
-            meta,
-            snapshot: Box::new(data),
-        })
+        let snapshot = machine.0.disk.or_stop(built)?;
+        Ok(Snapshot { meta, snapshot })
     }
 }

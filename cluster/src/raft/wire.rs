@@ -1,10 +1,10 @@
 //! Messages between nodes: our own types for Raft's calls, framed like stored records.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use super::records::{EntryRecord, LogIdRecord, MetaRecord, VoteRecord};
-use super::{Entry, LogId, TypeConfig, Vote};
+use super::{Entry, LogId, TypeConfig, Vote, no_vote};
 use crate::codec::format_1::raft_shapes as shapes;
 use crate::codec::{self, CodecError, Shape, Stored};
 use crate::records::response::Response;
@@ -74,7 +74,7 @@ impl VoteCall {
     /// Asks for a vote in term 0, which changes nothing and which every release knows.
     pub(crate) fn probe() -> Self {
         VoteCall {
-            vote: (&Vote::default()).into(),
+            vote: (&no_vote()).into(),
             last: None,
         }
     }
@@ -181,30 +181,36 @@ impl From<AppendCall> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<AppendEntriesResponse<u64>> for AppendAnswer {
-    fn from(answer: AppendEntriesResponse<u64>) -> Self {
-        match answer {
-            AppendEntriesResponse::Success => AppendAnswer::Success,
-            AppendEntriesResponse::PartialSuccess(id) => AppendAnswer::Partial(id.map(LogIdRecord::from)),
-            AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => AppendAnswer::HigherVote((&vote).into()),
+impl From<AppendResult<TypeConfig>> for AppendAnswer {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            // A follower accepts all entries of a call, or none.
+            Ok(_) => AppendAnswer::Success,
+            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote((&vote).into()),
         }
     }
 }
 
-impl From<AppendAnswer> for AppendEntriesResponse<u64> {
-    fn from(answer: AppendAnswer) -> Self {
-        match answer {
-            AppendAnswer::Success => AppendEntriesResponse::Success,
-            AppendAnswer::Partial(id) => AppendEntriesResponse::PartialSuccess(id.map(LogId::from)),
-            AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-            AppendAnswer::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
+impl AppendAnswer {
+    /// What this answer says about `call`, or `None` if it cannot be an answer to that.
+    pub(crate) fn result_of(self, call: &AppendEntriesRequest<TypeConfig>) -> Option<AppendResult<TypeConfig>> {
+        match self {
+            AppendAnswer::Success => Some(Ok(call.last_log_id())),
+            AppendAnswer::Partial(id) => {
+                let id = id.map(LogId::from);
+                (call.prev_log_id..=call.last_log_id()).contains(&id).then_some(Ok(id))
+            }
+            AppendAnswer::Conflict => call
+                .prev_log_id
+                .map(|log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            AppendAnswer::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote.into()))),
         }
     }
 }
 
-impl From<&VoteRequest<u64>> for VoteCall {
-    fn from(call: &VoteRequest<u64>) -> Self {
+impl From<&VoteRequest<TypeConfig>> for VoteCall {
+    fn from(call: &VoteRequest<TypeConfig>) -> Self {
         VoteCall {
             vote: (&call.vote).into(),
             last: call.last_log_id.map(LogIdRecord::from),
@@ -212,17 +218,14 @@ impl From<&VoteRequest<u64>> for VoteCall {
     }
 }
 
-impl From<VoteCall> for VoteRequest<u64> {
+impl From<VoteCall> for VoteRequest<TypeConfig> {
     fn from(call: VoteCall) -> Self {
-        VoteRequest {
-            vote: call.vote.into(),
-            last_log_id: call.last.map(LogId::from),
-        }
+        VoteRequest::new(call.vote.into(), call.last.map(LogId::from))
     }
 }
 
-impl From<VoteResponse<u64>> for VoteAnswer {
-    fn from(answer: VoteResponse<u64>) -> Self {
+impl From<VoteResponse<TypeConfig>> for VoteAnswer {
+    fn from(answer: VoteResponse<TypeConfig>) -> Self {
         let last = answer.last_log_id.map(LogIdRecord::from);
         VoteAnswer {
             vote: (&answer.vote).into(),
@@ -232,7 +235,7 @@ impl From<VoteResponse<u64>> for VoteAnswer {
     }
 }
 
-impl From<VoteAnswer> for VoteResponse<u64> {
+impl From<VoteAnswer> for VoteResponse<TypeConfig> {
     fn from(answer: VoteAnswer) -> Self {
         let last_log_id = answer.last.map(LogId::from);
         VoteResponse {

@@ -30,6 +30,16 @@ struct Machine {
     member: Option<Member>,
 }
 
+impl Machine {
+    fn with(flush_ms: u64) -> Machine {
+        Machine {
+            disk: MemoryDisk::new(),
+            flush_ms: Arc::new(AtomicU64::new(flush_ms)),
+            member: None,
+        }
+    }
+}
+
 struct Cluster {
     /// Describes the case, for failures.
     case: String,
@@ -53,16 +63,14 @@ impl Cluster {
 
     /// The first member begins the cluster, and the others join it.
     async fn with(seed: u64, flushes_ms: &[u64]) -> Cluster {
-        let machine = |flush_ms: &u64| Machine {
-            disk: MemoryDisk::new(),
-            flush_ms: Arc::new(AtomicU64::new(*flush_ms)),
-            member: None,
-        };
         let mut cluster = Cluster {
             case: format!("seed {seed}, flushes of {flushes_ms:?} ms"),
             rng: SmallRng::seed_from_u64(seed),
             network: MemoryNetwork::new(),
-            machines: (1..).map(NodeId).zip(flushes_ms.iter().map(machine)).collect(),
+            machines: (1..)
+                .map(NodeId)
+                .zip(flushes_ms.iter().copied().map(Machine::with))
+                .collect(),
             keys: 0,
         };
 
@@ -277,6 +285,55 @@ async fn a_leader_stays_when_disks_become_slow_without_warning() {
             cluster.machines[&NodeId(*id)].flush_ms.store(4000, Ordering::Relaxed);
         }
         cluster.assert_stable(NodeId(1)).await;
+        cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_counts_as_a_voter_only_once_it_has_stored_the_first_step() {
+    let mut cluster = Cluster::with(0, &[0]).await;
+    let joining = NodeId(2);
+    cluster.machines.insert(joining, Machine::with(1000));
+    cluster.boot(joining).await;
+
+    let (leader, former) = (cluster.control(NodeId(1)), BTreeSet::new());
+    let counted = async {
+        while !leader.voters().contains(&joining) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        Instant::now()
+    };
+    let began = Instant::now();
+    let (added, counted) = tokio::join!(leader.add_voter(joining, "", &former), counted);
+    added.unwrap();
+
+    // It flushes the leader's vote, the log so far, and the first step.
+    assert!(counted - began >= Duration::from_secs(3), "{:?}", counted - began);
+    cluster.end();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_crashes_while_it_removes_itself_completes_that_when_it_is_back() {
+    let (leaving, staying) = (NodeId(1), NodeId(2));
+    for seed in 0..SEEDS {
+        let mut cluster = Cluster::with(seed, &[0, 1000]).await;
+        cluster.assert_stable(leaving).await;
+
+        // Only the leader has flushed the second step by then.
+        let removal = cluster.control(leaving).remove_voter(leaving);
+        assert!(
+            tokio::time::timeout(Duration::from_millis(1600), removal)
+                .await
+                .is_err()
+        );
+        cluster.kill(staying);
+        cluster.kill(leaving);
+
+        cluster.boot(leaving).await;
+        sleep(Duration::from_secs(5)).await;
+        cluster.boot(staying).await;
+        assert_eq!(cluster.successor(Some(leaving)).await, staying, "{}", cluster.case);
+        assert!(!cluster.control(staying).members().contains_key(&leaving));
         cluster.end();
     }
 }

@@ -274,6 +274,34 @@ async fn write_first_marker(control: &Control) {
     }
 }
 
+async fn copy_of(disk: &MemoryDisk) -> MemoryDisk {
+    let copy = MemoryDisk::new();
+    let pairs = disk.durable().into_iter().map(|(key, value)| Op::put(key, value));
+    copy.open().write(pairs.collect()).unwrap();
+    copy.open().flush().await.unwrap();
+    copy
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_leader_repairs_a_follower_that_was_set_back() {
+    let mut trio = Trio::start(|settings| settings).await;
+    let (leader, _) = trio.submit(add_key(0)).await;
+    trio.converge(1).await;
+    let follower = NodeId(leader.0 % 3 + 1);
+    let earlier = copy_of(&trio.disks[&follower]).await;
+    for n in 1..10 {
+        trio.submit(add_key(n)).await;
+    }
+    trio.converge(10).await;
+
+    let term = trio.members[&leader].control.led_term();
+    trio.kill(follower, 0);
+    trio.disks.insert(follower, earlier);
+    trio.boot(follower).await;
+    trio.converge(10).await;
+    assert_eq!(trio.members[&leader].control.led_term(), term);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_set_back_to_when_it_was_alone_follows_those_that_joined_since() {
     let (network, first) = (MemoryNetwork::new(), NodeId(1));
@@ -291,10 +319,7 @@ async fn a_member_that_is_set_back_to_when_it_was_alone_follows_those_that_joine
     let disk = MemoryDisk::new();
     let founder = boot(first, &disk, 0).await;
     write_first_marker(&founder.control).await;
-    let earlier = MemoryDisk::new();
-    let pairs = disk.durable().into_iter().map(|(key, value)| Op::put(key, value));
-    earlier.open().write(pairs.collect()).unwrap();
-    earlier.open().flush().await.unwrap();
+    let earlier = copy_of(&disk).await;
 
     let mut others = Vec::new();
     for id in [NodeId(2), NodeId(3)] {

@@ -92,5 +92,11 @@ fn every_record_comes_back_from_what_openraft_makes_of_it() {
         };
         assert_eq!(VoteRecord::from(&Vote::from(vote)), vote);
     }
-    assert_eq!(MetaRecord::from(&SnapshotMeta::from(meta())), meta());
+
+    // openraft keeps no name, so every image gets the one that all releases give it.
+    let meta = MetaRecord {
+        name: "through T5-N2-1000".to_owned(),
+        ..meta()
+    };
+    assert_eq!(MetaRecord::from(&SnapshotMeta::from(meta.clone())), meta);
 }

@@ -16,7 +16,7 @@ use crate::raft::disk::{Disk, DiskError, IMAGE, PURGED, log_key};
 use crate::raft::log_store::LogStore;
 use crate::raft::records::LogIdRecord;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::{Entry, LogId, Vote, image};
+use crate::raft::{Commands, Entry, LogId, Vote, image};
 use crate::records::keys::Key;
 use crate::records::nodes::NodeId;
 use crate::records::response::Response;
@@ -57,7 +57,7 @@ fn add_key(n: u64) -> Command {
 fn adding_keys(index: u64, numbers: std::ops::Range<u64>) -> Entry {
     let commands = numbers.map(add_key);
     Entry {
-        payload: EntryPayload::Normal(commands.collect()),
+        payload: EntryPayload::Normal(Commands(commands.collect())),
         ..blank(index)
     }
 }
@@ -86,7 +86,7 @@ async fn acknowledged_entries_and_votes_survive_a_crash() {
         let mut log = log_of(&disk(&platter).0).unwrap();
         log.save_vote(&Vote::new(3, 2)).await.unwrap();
         log.blocking_append([blank(0), blank(1), blank(2)]).await.unwrap();
-        log.truncate(id(2)).await.unwrap();
+        log.truncate_after(Some(id(1))).await.unwrap();
         log.blocking_append([blank(2), blank(3)]).await.unwrap();
         platter.crash(seed);
         let mut log = log_of(&disk(&platter).0).unwrap();
@@ -145,7 +145,7 @@ async fn a_purge_waits_until_the_durable_image_covers_it() {
     let mut log = LogStore::open(&disk, Some(machine.covered())).unwrap();
     let entries = [blank(0), adding_keys(1, 0..5), blank(2)];
     log.blocking_append(entries.clone()).await.unwrap();
-    machine.apply(entries).await.unwrap();
+    machine.carry_out(entries);
     let early = tokio::time::timeout(Duration::from_millis(50), log.purge(id(2))).await;
     assert!(early.is_err(), "applied in memory is not enough");
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -174,9 +174,9 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
         let platter = MemoryDisk::new();
         let (disk, _) = disk(&platter);
         let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
-        machine.apply([adding_keys(0, 0..400)]).await.unwrap();
+        machine.carry_out([adding_keys(0, 0..400)]);
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-        machine.apply([adding_keys(1, 400..800)]).await.unwrap();
+        machine.carry_out([adding_keys(1, 400..800)]);
         platter.fail_flushes(1);
         assert!(machine.get_snapshot_builder().await.build_snapshot().await.is_err());
         platter.crash(seed);
@@ -193,7 +193,7 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
             other => panic!("seed {seed}: {other} keys"),
         }
         let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
-        machine.apply([adding_keys(2, 0..800)]).await.unwrap();
+        machine.carry_out([adding_keys(2, 0..800)]);
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let header = image::header(&disk).unwrap().unwrap();
         assert!(header.pieces > 3 && header.bytes > 3 * limits::CONTROL_PIECE_BYTES as u64);
@@ -212,7 +212,7 @@ async fn a_damaged_image_is_not_started_with() {
         let platter = MemoryDisk::new();
         let (disk, _) = disk(&platter);
         let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
-        machine.apply([adding_keys(0, 0..10)]).await.unwrap();
+        machine.carry_out([adding_keys(0, 0..10)]);
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let kv = platter.open();
         let key = if piece {
@@ -228,10 +228,10 @@ async fn a_damaged_image_is_not_started_with() {
 #[tokio::test]
 async fn commands_of_one_entry_are_answered_one_by_one() {
     let (disk, _) = disk(&MemoryDisk::new());
-    let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
+    let machine = StateMachine::open(&disk, Default::default()).unwrap();
     let remove = |n| Command::RemoveKey { id: hash(n) };
-    let payload = EntryPayload::Normal(vec![remove(1), add_key(1), remove(1)]);
-    let answers = machine.apply([blank(0), Entry { payload, ..blank(1) }]).await.unwrap();
+    let payload = EntryPayload::Normal(Commands(vec![remove(1), add_key(1), remove(1)]));
+    let answers = machine.carry_out([blank(0), Entry { payload, ..blank(1) }]);
     assert!(answers[0].is_empty());
     assert!(answers[1][0].is_refused());
     assert_eq!(answers[1][1..], [Response::Done, Response::Done]);

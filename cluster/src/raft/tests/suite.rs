@@ -5,12 +5,13 @@ use std::sync::Arc;
 use headwater_host::memory::MemoryDisk;
 use headwater_host::real::SledKv;
 use headwater_host::{Host, Kv};
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 
+use crate::raft::TypeConfig;
 use crate::raft::disk::Disk;
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::{StorageError, TypeConfig};
 
 struct InMemory;
 
@@ -26,14 +27,14 @@ async fn open(kv: Arc<dyn Kv>) -> (LogStore, StateMachine) {
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let (log, machine) = open(Arc::new(MemoryDisk::new().open())).await;
         Ok(((), log, machine))
     }
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for OnSled {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let folder = tempfile::tempdir().unwrap();
         let kv = SledKv::open(folder.path(), Host::real().unwrap().blocking).unwrap();
         let (log, machine) = open(Arc::new(kv)).await;
@@ -41,12 +42,12 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for OnS
     }
 }
 
-#[test]
-fn the_storage_in_memory_is_what_openraft_expects() {
-    Suite::test_all(InMemory).unwrap();
+#[tokio::test(start_paused = true)]
+async fn the_storage_in_memory_is_what_openraft_expects() {
+    Suite::test_all(InMemory).await.unwrap();
 }
 
-#[test]
-fn the_storage_on_sled_is_what_openraft_expects() {
-    Suite::test_all(OnSled).unwrap();
+#[tokio::test]
+async fn the_storage_on_sled_is_what_openraft_expects() {
+    Suite::test_all(OnSled).await.unwrap();
 }
