@@ -115,6 +115,14 @@ impl Elections {
         Ok(())
     }
 
+    /// Returns once Raft has ended its present flush, and has handled the calls that arrived meanwhile.
+    pub(crate) async fn until_calls_are_handled(&self) -> Result<(), Fatal> {
+        // The first question waits for the flush, and the second one is behind those calls.
+        self.may_stand().await?;
+        self.may_stand().await?;
+        Ok(())
+    }
+
     /// Why another member should put its candidacy off, if it should. That member may be cut off from the candidate or the leader
     /// that it would defeat.
     pub(crate) fn objection(&self) -> Option<String> {

@@ -194,12 +194,14 @@ impl Members {
         let followed = self.activity.vote();
         if leader_of(&followed) == Some(lost) {
             let asked = try_join_all(supporters.iter().map(|member| self.ask_to_stand(member.0))).await;
+            let stand = async {
+                // A candidacy that waited behind a flush would depose a leader that the others have elected meanwhile.
+                self.elections.until_calls_are_handled().await?;
+                self.elections.stand_against(followed).await
+            };
             // An error means that this member has ended.
-            if asked.is_err()
-                || within(&self.host, self.elections.stand_against(followed))
-                    .await
-                    .is_err()
-            {
+            let stand = within(&self.host, self.activity.within(ELECTION_PATIENCE, stand));
+            if asked.is_err() || !matches!(stand.await, Some(Ok(()))) {
                 return;
             }
         }

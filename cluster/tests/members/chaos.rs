@@ -2,7 +2,7 @@
 //! the members, not how they react; the simulation fixes both.
 
 use headwater_cluster::{NodeId, Settings};
-use rand::rngs::SmallRng;
+use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::process::{Trio, add_key, key};
@@ -20,7 +20,7 @@ fn eager(settings: Settings) -> Settings {
 #[tokio::test]
 async fn what_was_acknowledged_under_chaos_is_there_and_all_agree() {
     for seed in 0..3 {
-        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let mut trio = Trio::start(eager).await;
         for round in 0..ROUNDS {
             harm(&mut trio, &mut rng).await;
@@ -37,7 +37,7 @@ async fn what_was_acknowledged_under_chaos_is_there_and_all_agree() {
 }
 
 /// Does one harmful thing that leaves a majority connected.
-async fn harm(trio: &mut Trio, rng: &mut SmallRng) {
+async fn harm(trio: &mut Trio, rng: &mut StdRng) {
     restore_all(trio).await;
     let (one, other) = (rng.random_range(1..4), rng.random_range(1..3));
     let other = (one + other - 1) % 3 + 1;

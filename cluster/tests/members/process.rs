@@ -12,7 +12,7 @@ use headwater_cluster::{Command, Control, ControlError, Key, NodeId, Response, S
 use headwater_host::memory::{MemoryDisk, MemoryKv, MemoryNetwork};
 use headwater_host::{Entropy, Exit, ExitReason, Host, Kv, KvError, Op, Pair, Spawn};
 use headwater_model::KeyRole;
-use rand::rngs::SmallRng;
+use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 /// The tasks of one process.
@@ -39,7 +39,7 @@ impl Exit for ExitReasons {
     }
 }
 
-struct Seeded(Mutex<SmallRng>);
+struct Seeded(Mutex<StdRng>);
 
 impl Entropy for Seeded {
     fn fill(&self, bytes: &mut [u8]) {
@@ -103,7 +103,7 @@ pub async fn start_on(kv: Arc<dyn Kv>, node: NodeId, settings: Settings, seed: u
     let host = Host {
         spawn: tasks.clone(),
         exit: exits.clone(),
-        entropy: Arc::new(Seeded(Mutex::new(SmallRng::seed_from_u64(seed)))),
+        entropy: Arc::new(Seeded(Mutex::new(StdRng::seed_from_u64(seed)))),
         ..real
     };
     let control = Control::start(&host, kv, node, settings).await?;

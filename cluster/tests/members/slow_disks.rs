@@ -9,7 +9,7 @@ use futures::future::join_all;
 use headwater_cluster::{Command, Control, NodeId, Settings, codec};
 use headwater_host::memory::{MemoryDisk, MemoryNetwork};
 use headwater_model::Level;
-use rand::rngs::SmallRng;
+use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -43,7 +43,7 @@ impl Machine {
 struct Cluster {
     /// Describes the case, for failures.
     case: String,
-    rng: SmallRng,
+    rng: StdRng,
     network: MemoryNetwork,
     machines: BTreeMap<NodeId, Machine>,
     keys: u64,
@@ -52,7 +52,7 @@ struct Cluster {
 impl Cluster {
     /// Three or five members. Their disks are all equally slow, or each has its own speed.
     async fn drawn(seed: u64) -> Cluster {
-        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let size = if rng.random_bool(0.25) { 5 } else { 3 };
         let mut flushes_ms: Vec<u64> = (0..size).map(|_| *FLUSHES_MS.choose(&mut rng).unwrap()).collect();
         if let Some(common) = FLUSHES_MS.get(seed as usize) {
@@ -65,7 +65,7 @@ impl Cluster {
     async fn with(seed: u64, flushes_ms: &[u64]) -> Cluster {
         let mut cluster = Cluster {
             case: format!("seed {seed}, flushes of {flushes_ms:?} ms"),
-            rng: SmallRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             network: MemoryNetwork::new(),
             machines: (1..)
                 .map(NodeId)
