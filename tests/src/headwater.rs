@@ -418,7 +418,7 @@ impl Headwater {
 
 /// A client for plain HTTP. Each request gets its own, so that no connection outlives a daemon that a test kills.
 fn http_client() -> Result<reqwest::Client> {
-    headwater_host::real::use_ring();
+    headwater_host::real::use_aws_lc();
     let builder = reqwest::Client::builder().tls_certs_only([]).no_proxy();
     Ok(builder.redirect(reqwest::redirect::Policy::none()).build()?)
 }

@@ -206,7 +206,7 @@ const FRAMEWORKS: [(&str, &[&str]); 18] = [
         ],
     ),
     ("object_store", &["store", "simulation"]),
-    ("ring", &["oidc", "restore", "store", "tests", "wire"]),
+    ("aws-lc-rs", &["oidc", "restore", "store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
     ("clap", &["headwater", "simulation", "xtask"]),

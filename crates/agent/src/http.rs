@@ -17,7 +17,7 @@ pub struct Http(Watched<reqwest::Client>);
 impl Http {
     /// A client with the time limits of the settings.
     pub fn new(settings: &AgentSettings) -> Result<Http, InvalidService> {
-        headwater_host::real::use_ring();
+        headwater_host::real::use_aws_lc();
         let uses_tls = settings.service.iter().any(|url| url.starts_with("https://"));
         let timeout = settings.request_timeout;
 

@@ -58,7 +58,7 @@ pub struct Client {
 impl Client {
     /// Creates a client; it does not connect yet.
     pub fn new(access: Access) -> Outcome<Self> {
-        headwater_host::real::use_ring();
+        headwater_host::real::use_aws_lc();
         let secured = access.services.iter().any(|url| ca_certificates::is_secured(url));
         let unusable = |error: reqwest::Error| {
             let failure = CommandError::new(

@@ -43,7 +43,7 @@ impl HttpTransport {
     ///
     /// With `tls` it calls every node by `https`, and trusts these authorities.
     pub fn new(host: Host, key: ClusterKey, tls: Option<&Authorities>) -> reqwest::Result<Self> {
-        headwater_host::real::use_ring();
+        headwater_host::real::use_aws_lc();
         let secured = tls.is_some();
         let http = tls.unwrap_or(&Watched::fixed(None)).map(move |pem| {
             ca_certificates::with_ca(reqwest::Client::builder(), secured, pem.as_deref())?

@@ -29,5 +29,5 @@ pub use private::{keep_private, warn_if_not_private};
 pub use sled_kv::SledKv;
 pub use tasks::{NoRuntime, Threads, TokioTasks};
 pub use text_file::{read_pem, read_text};
-pub use tls::{Secured, TlsAcceptor, TlsError, use_ring};
+pub use tls::{Secured, TlsAcceptor, TlsError, use_aws_lc};
 pub use watched::{Authorities, Watched};

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::FutureExt;
-use headwater_host::real::{read_text, use_ring};
+use headwater_host::real::{read_text, use_aws_lc};
 use headwater_model::written;
 use mongodb::options::oidc::{Callback, IdpServerResponse};
 use mongodb::options::{AuthMechanism, ClientOptions, ServerAddress};
@@ -165,7 +165,7 @@ impl Issuer {
 }
 
 async fn ask(url: &str, header_name: &str, header_value: &str) -> Result<String, String> {
-    use_ring();
+    use_aws_lc();
     let request = async {
         // Metadata services speak plain HTTP, so no root certificates are loaded.
         let client = reqwest::Client::builder()

@@ -55,7 +55,7 @@ impl Endpoint {
     /// the proxy. Without `proxy` the service is called directly: a proxy of the environment, `http_proxy`, was not meant to
     /// get these credentials.
     pub fn new(setting: &str, url: &Secret, proxy: Option<&Secret>, authorities: &Authorities) -> anyhow::Result<Self> {
-        headwater_host::real::use_ring();
+        headwater_host::real::use_aws_lc();
         let secured = ca_certificates::is_secured(url.reveal())
             || proxy.is_some_and(|proxy| ca_certificates::is_secured(proxy.reveal()));
         // The library's error may repeat the address, so it is dropped.

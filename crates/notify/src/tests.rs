@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_config::{Settings, Sources};
-use headwater_host::real::{TlsAcceptor, use_ring};
+use headwater_host::real::{TlsAcceptor, use_aws_lc};
 use headwater_model::{AlertKind, BackupState};
 use headwater_node::channels::NotifyError;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
@@ -159,7 +159,7 @@ async fn mailed(scheme: &str, server: &MailServer, to: &str, password: &str, ca_
 
 #[tokio::test]
 async fn a_mail_server_takes_mail_with_and_without_tls() {
-    use_ring();
+    use_aws_lc();
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path()).unwrap();
     let certificate = authority.sign("mail").unwrap();

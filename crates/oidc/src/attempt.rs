@@ -1,11 +1,11 @@
 //! One sign-in, as its client sees it.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use headwater_model::sign_in::is_protected;
 use headwater_protocol::sign_in::SignInRequest;
 use reqwest::Url;
-use ring::digest::{SHA256, digest};
 
 use crate::quoted;
 

@@ -25,7 +25,7 @@ pub(crate) struct Expected<'a> {
 
 /// The person whom a token names, or why it is not valid. `keys` are the provider's public ones.
 pub(crate) fn verify(token: &str, keys: &[Value], expected: &Expected<'_>) -> Result<Identity, String> {
-    signatures::use_ring();
+    signatures::use_aws_lc();
     let header = jsonwebtoken::decode_header(token).ok();
     let header = header.filter(|header| signatures::is_accepted(header.alg));
     let header = header.ok_or("the ID token does not name an accepted algorithm, such as RS256 or ES256")?;

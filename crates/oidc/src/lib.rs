@@ -1,7 +1,7 @@
 //! Signing in through OpenID Connect. `crates/protocol/src/sign_in.rs` describes the flow.
 //!
 //! [`Attempt`] is the part of the command line, and [`Provider`] that of a daemon. `id_token` decides whether a token is valid,
-//! and `signatures` lets the library for tokens use *ring*.
+//! and `signatures` lets the library for tokens use AWS-LC.
 
 mod attempt;
 mod id_token;

@@ -109,7 +109,7 @@ async fn send(request: RequestBuilder) -> Result<(StatusCode, Value), SignInErro
 impl Provider {
     /// Reads the files that the settings name. They are read again when they change.
     pub fn new(settings: &SignInSettings, host: &Host) -> Outcome<Provider> {
-        headwater_host::real::use_ring();
+        headwater_host::real::use_aws_lc();
         let secured = ca_certificates::is_secured(&settings.issuer);
         let authorities = ca_certificates::watch(settings.ca_file.as_deref(), host)?;
         let http = authorities.map(move |pem| {

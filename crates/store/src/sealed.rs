@@ -6,7 +6,7 @@
 //! * [`Keyring`]: the data keys of this process; [`MasterKeys`]: the source of master keys; [`key_file`]: a file of
 //!   them.
 //!
-//! AES-256-GCM is that of *ring*, which is in the process for TLS anyway and has assembly for every common processor.
+//! AES-256-GCM is that of AWS-LC, which is in the process for TLS anyway and has assembly for every common processor.
 //! It does not erase its key schedules. Each schedule belongs to one write of one object; the keys from which they are
 //! derived are erased ([`Secret`]).
 

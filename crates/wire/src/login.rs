@@ -2,10 +2,10 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
+use aws_lc_rs::pbkdf2;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use ring::hmac::{self, HMAC_SHA256, Key};
-use ring::pbkdf2;
 
 pub const MECHANISM: &str = "SCRAM-SHA-256";
 /// The default of MongoDB.

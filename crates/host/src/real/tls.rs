@@ -14,20 +14,12 @@ use tokio::net::TcpStream;
 /// An accepted TLS connection.
 pub type Secured = tokio_rustls::server::TlsStream<TcpStream>;
 
-/// Makes *ring* the cryptography of every TLS connection of this process. Call it before an HTTP client is built:
+/// Makes AWS-LC the cryptography of every TLS connection of this process. Call it before an HTTP client is built:
 /// clients take the provider from the process's default. Calling it again changes nothing.
-pub fn use_ring() {
+pub fn use_aws_lc() {
     // An error means that a provider is set already: by an earlier call, or by a program that embeds this one, whose
     // choice then counts.
-    let _ = ring_provider().install_default();
-}
-
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but the driver of MongoDB uses it, and aws-lc would be a second library"
-)]
-fn ring_provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
 /// Why a certificate or key cannot be used. Never quotes the files.
@@ -160,7 +152,7 @@ fn config(cert: &Path, key: &Path, pems: &Pems) -> Result<Arc<ServerConfig>, Tls
         path: cert.to_owned(),
         reason: error.to_string(),
     };
-    let provider = Arc::new(ring_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unfit)?

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use aws_lc_rs::digest::{SHA256, digest};
 use bson::{RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -15,7 +16,6 @@ use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::Objects;
 use headwater_tests::{ReplicaSetSpec, S3, TestEnvironment};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bson::{Bson, Document, doc};
 use bytes::Bytes;
 use headwater_point::definitions;
-use ring::{digest, hmac, pbkdf2};
 
 use super::{DATABASE, per_command};
 use crate::load::target::{error_code, majority};

@@ -54,7 +54,7 @@ pub async fn amazon(uri: &S3Store, access: Access, host: &Host) -> Result<Opened
 impl S3Bucket {
     /// Makes no request yet.
     pub async fn connect(uri: &S3Store, host: &Host) -> Result<S3Bucket, StoreError> {
-        real::use_ring();
+        real::use_aws_lc();
         let wanted = uri.clone();
         let blocking = host.blocking.clone();
         host.blocking(move || amazon_client(&wanted, blocking)).await
@@ -95,7 +95,7 @@ fn with_slash(prefix: &str) -> String {
 pub async fn google(uri: &GoogleStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let wanted = uri.clone();
     let blocking = host.blocking.clone();
-    real::use_ring();
+    real::use_aws_lc();
     let client = host.blocking(move || google_client(&wanted, blocking)).await?;
 
     let objects = BucketObjects::new(client, with_slash(&uri.prefix));
@@ -107,7 +107,7 @@ pub async fn google(uri: &GoogleStore, access: Access, host: &Host) -> Result<Op
 pub async fn azure(uri: &AzureStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let wanted = uri.clone();
     let blocking = host.blocking.clone();
-    real::use_ring();
+    real::use_aws_lc();
     let client = host.blocking(move || azure_client(&wanted, blocking)).await?;
 
     let objects = BucketObjects::new(client, with_slash(&uri.prefix));
