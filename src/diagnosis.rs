@@ -13,10 +13,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::future::join_all;
 use headwater_config::{MasterKeySource, Settings};
+use headwater_daemon_context::machine::Machine;
+use headwater_daemon_context::probed_store::ProbedStore;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, StoreUri, WrappedKey};
-use headwater_node::machine::Machine;
-use headwater_node::probed_store::ProbedStore;
 use headwater_protocol::diagnosis::{Diagnosis, MachineMarks, NodeReport};
 
 /// The machine that this process runs on.

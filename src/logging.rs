@@ -38,7 +38,7 @@ pub fn start(format: LogFormat, quiet: bool) {
         "" => EnvFilter::new(default),
         requested => {
             // Some audit entries exist only in this log, so no filter may hide them.
-            let directives = format!("{},audit=info", expand_former_crates(requested).trim_end_matches(','));
+            let directives = format!("{},audit=info", expand_former_targets(requested).trim_end_matches(','));
             EnvFilter::try_new(directives).unwrap_or_else(|_| EnvFilter::new(default))
         }
     };
@@ -65,48 +65,111 @@ fn colours() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Crates of earlier releases, with those that have parts of them now.
-const FORMER_CRATES: [(&str, &[&str]); 4] = [
+/// Targets of earlier releases, with those that have their code now. A filter matches the beginning of a target, so
+/// `headwater_restore` also selected `headwater_restorer`.
+const FORMER_TARGETS: [(&str, &[&str]); 11] = [
+    ("headwater_actors", &["headwater_api", "headwater_backup"]),
+    ("headwater_api", &["headwater_reader"]),
     (
-        "actors",
+        "headwater_backup",
         &[
-            "api", "backup", "node", "peers", "restorer", "check", "copy", "recovery", "reader",
+            "headwater_node",
+            "headwater_peers",
+            "headwater_restorer",
+            "headwater_check",
+            "headwater_copy",
+            "headwater_recovery",
         ],
     ),
-    ("api", &["reader"]),
-    ("backup", &["node", "peers", "restorer", "check", "copy", "recovery"]),
-    ("restore", &["past", "point"]),
+    (
+        "headwater_restore",
+        &["headwater_past", "headwater_point", "headwater_restorer"],
+    ),
+    ("headwater_check", &["headwater_verify"]),
+    ("headwater_copy", &["headwater_second_copy"]),
+    ("headwater_node", &["headwater_daemon_context"]),
+    ("headwater_point", &["headwater_point_in_time"]),
+    ("headwater_reader", &["headwater_past_reads"]),
+    ("headwater_recovery", &["headwater_cluster_recovery"]),
+    (
+        "headwater_restorer",
+        &["headwater_restorable", "headwater_restore_jobs"],
+    ),
 ];
 
-/// Repeats each directive for the crates that were split off from its crate, so that a filter from an earlier release still works.
-fn expand_former_crates(filter: &str) -> String {
-    let mut added = String::new();
-    for (former, parts) in FORMER_CRATES {
-        let name = format!("headwater_{former}");
-        let levels = filter
-            .split(',')
-            .filter_map(|directive| directive.trim().strip_prefix(&name));
-        for level in levels.filter(|rest| !rest.starts_with(char::is_alphabetic)) {
-            added.extend(parts.iter().map(|part| format!("headwater_{part}{level},")));
-        }
+/// Repeats each directive for the targets that took over from its target, so that a filter from an earlier release still works.
+/// The last directive for a target counts, so the repeated ones come first, and those from the oldest name before the others.
+fn expand_former_targets(filter: &str) -> String {
+    let successors = successors_of(filter);
+    if successors.is_empty() {
+        return filter.to_owned();
     }
-    added + filter
+    format!("{},{filter}", expand_former_targets(&successors.join(",")))
+}
+
+/// The directives of a filter that name a former target, written for each target that directly took over from it.
+fn successors_of(filter: &str) -> Vec<String> {
+    let mut successors = Vec::new();
+    for directive in filter.split(',').map(str::trim) {
+        let target = directive.split([':', '=', '[']).next().unwrap_or_default();
+        let rest = &directive[target.len()..];
+        let moved = FORMER_TARGETS.iter().filter(|(former, _)| *former == target);
+        successors.extend(
+            moved
+                .flat_map(|(_, later)| *later)
+                .map(|later| format!("{later}{rest}")),
+        );
+    }
+    successors
 }
 
 #[cfg(test)]
 mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    fn selects(filter: &str, target: &str) -> bool {
+        let targets: Targets = super::expand_former_targets(filter).parse().unwrap();
+        targets.would_enable(target, &Level::DEBUG)
+    }
+
     #[test]
-    fn the_former_name_of_the_engine_still_selects_its_log() {
-        let all = super::expand_former_crates("info,headwater_actors=debug");
-        assert!(all.starts_with("headwater_api=debug,headwater_backup=debug,headwater_node=debug,"));
-        assert!(all.ends_with(",info,headwater_actors=debug"));
-        assert_eq!(
-            super::expand_former_crates("headwater_restore"),
-            "headwater_past,headwater_point,headwater_restore"
-        );
-        assert_eq!(
-            super::expand_former_crates("headwater_restorer=info"),
-            "headwater_restorer=info"
-        );
+    fn a_filter_of_an_earlier_release_still_selects_its_log() {
+        for (filter, target) in [
+            ("info,headwater_actors=debug", "headwater_actors::tree"),
+            ("info,headwater_actors=debug", "headwater_past_reads::answer"),
+            ("info,headwater_actors=debug", "headwater_restorable::plan"),
+            ("headwater_backup", "headwater_second_copy"),
+            ("headwater_restore", "headwater_point_in_time::plan"),
+            ("headwater_restore", "headwater_restorable::plan"),
+            ("headwater_restorer::runner=debug", "headwater_restore_jobs::runner"),
+            ("headwater_point::plan=debug", "headwater_point_in_time::plan"),
+            ("headwater_check=debug", "headwater_verify"),
+            ("headwater_node=debug", "headwater_daemon_context"),
+            ("headwater_recovery=debug", "headwater_cluster_recovery"),
+        ] {
+            assert!(selects(filter, target), "{filter} {target}");
+        }
+    }
+
+    #[test]
+    fn a_former_target_selects_no_other_code_and_yields_to_a_present_one() {
+        assert!(!selects("headwater_restorer=debug", "headwater_past"));
+        assert!(!selects("headwater_restore_jobs=debug", "headwater_restorable"));
+        assert!(!selects(
+            "headwater_verify=warn,headwater_check=debug",
+            "headwater_verify"
+        ));
+    }
+
+    #[test]
+    fn the_narrower_of_two_former_targets_counts() {
+        for filter in [
+            "headwater_check=warn,headwater_actors=debug",
+            "headwater_actors=debug,headwater_check=warn",
+        ] {
+            assert!(!selects(filter, "headwater_verify"), "{filter}");
+            assert!(selects(filter, "headwater_second_copy"), "{filter}");
+        }
     }
 }

@@ -14,6 +14,9 @@ use headwater_cluster::Identity;
 use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
 use headwater_config::sign_in::SignInSettings;
+use headwater_daemon_context::probed_store::ProbedStore;
+use headwater_daemon_context::settings::{Measure, Tuning};
+use headwater_daemon_context::sign_in::SignIn;
 use headwater_host::real::{
     Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, parallelism,
     raise_open_files, warn_if_not_private,
@@ -21,9 +24,6 @@ use headwater_host::real::{
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
 use headwater_model::{KeyRole, StoreUri};
-use headwater_node::probed_store::ProbedStore;
-use headwater_node::settings::{Measure, Tuning};
-use headwater_node::sign_in::SignIn;
 use headwater_protocol::internal::ClusterKey;
 use headwater_service::PeerEndpoint;
 use headwater_store::backend::open::{self, Access, OpenedStores, StoreUris};

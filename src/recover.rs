@@ -8,13 +8,13 @@ use std::time::Duration;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_cluster::{Control, Identity};
-use headwater_config::Settings;
-use headwater_host::Host;
-use headwater_model::{DeploymentName, MasterKeyId};
-use headwater_recovery::{
+use headwater_cluster_recovery::{
     EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, await_newer_catalog, begin, check_store,
     control_to_read, detect_running_cluster, plan_recovery, scan_store,
 };
+use headwater_config::Settings;
+use headwater_host::Host;
+use headwater_model::{DeploymentName, MasterKeyId};
 use headwater_store::backend::open::{self, Access, OpenedStores};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use headwater_client::failure::Outcome;
 use headwater_config::Settings;
+use headwater_daemon_context::channels::Heartbeat;
 use headwater_host::Host;
-use headwater_node::channels::Heartbeat;
 use tokio::sync::watch;
 
 use crate::signals;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_node::channels::{Channel, Channels, NotifyError};
+use headwater_daemon_context::channels::{Channel, Channels, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use parking_lot::Mutex;
 use rand::RngExt;

@@ -8,7 +8,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{PENDING_INDEXES, SEARCH_INDEXES};
 use headwater_host::errln;
-use headwater_point::search::SearchIndex;
+use headwater_point_in_time::search::SearchIndex;
 use headwater_restore::dbpath::pending_indexes;
 use headwater_restore::load::{LoadError, Target, build_indexes, create_search_index};
 use serde_json::json;

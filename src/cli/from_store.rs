@@ -13,11 +13,11 @@ use headwater_api::Api;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_cluster_recovery::plan::Report;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::settings::Tuning;
 use headwater_model::{DeploymentName, KeyRole, Ts, redact};
-use headwater_node::context::NodeContext;
-use headwater_node::settings::Tuning;
 use headwater_protocol::internal::ClusterKey;
-use headwater_recovery::plan::Report;
 use headwater_service::{Listen, PeerEndpoint};
 use headwater_store::backend::open::Access;
 

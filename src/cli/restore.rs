@@ -28,7 +28,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::Written;
 use headwater_model::limits;
-use headwater_point::search::SEARCH_INDEX;
+use headwater_point_in_time::search::SEARCH_INDEX;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreRules, RestoreView};
 use headwater_protocol::redact;
@@ -312,7 +312,7 @@ impl Restore {
         };
         self.at.at = typed_time::resolve(client, &source.deployment, typed).await?;
         let request = self.request(source.member.clone(), rules);
-        headwater_point::rules::check(&request).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
+        headwater_point_in_time::rules::check(&request).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
 
         let mut plan = plan(client, &source, &request).await?;
         self.drill.judge_plan(client, &source.deployment, &plan).await?;

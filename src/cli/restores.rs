@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
-use headwater_point::naming::ASIDE;
+use headwater_point_in_time::naming::ASIDE;
 use headwater_protocol::admin::{RestoreState, RestoreView};
 
 use crate::cli::past::printable;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_config::Settings;
+use headwater_daemon_context::probed_store::ProbedStore;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_model::limits::DOCTOR_STORE_S;
 use headwater_model::store_uri::Conditions;
-use headwater_node::probed_store::ProbedStore;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_store::backend::open::{self, Access, StoreUris};
 use headwater_store::backend::probe::{self, Depth, Fault, Verdict};

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 37] = [
+#[rustfmt::skip] // It would give each name a line.
+const CRATES: [(&str, &[&str]); 38] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -21,114 +22,63 @@ const CRATES: [(&str, &[&str]); 37] = [
     ("mongo", &["model", "host"]),
     ("store", &["model", "block", "host", "mongo", "protocol"]),
     ("head", &["model", "block", "oplog", "protocol", "store"]),
-    (
-        "point",
-        &["head", "host", "model", "oplog", "protocol", "query", "store"],
-    ),
-    (
-        "restore",
-        &["dbpath", "host", "model", "mongo", "oplog", "point", "protocol"],
-    ),
+    ("point-in-time", &["head", "host", "model", "oplog", "protocol", "query", "store"]),
+    ("restore", &["dbpath", "host", "model", "mongo", "oplog", "point-in-time", "protocol"]),
     ("cluster", &["model", "host"]),
     ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
-    (
-        "past",
-        &[
-            "head", "model", "mongo", "oplog", "point", "protocol", "query", "restore", "store",
-        ],
-    ),
-    (
-        "node",
-        &["cluster", "head", "host", "model", "point", "protocol", "store"],
-    ),
-    (
-        "backup",
-        &[
-            "block", "cluster", "head", "host", "model", "node", "oplog", "point", "protocol", "store",
-        ],
-    ),
-    (
-        "peers",
-        &["backup", "cluster", "host", "model", "node", "protocol", "store"],
-    ),
-    (
-        "restorer",
-        &[
-            "backup", "cluster", "head", "host", "model", "mongo", "node", "oplog", "point", "protocol", "restore",
-            "store",
-        ],
-    ),
-    (
-        "follow",
-        &[
-            "backup", "cluster", "head", "host", "model", "node", "oplog", "past", "point", "protocol", "restore",
-            "restorer", "store",
-        ],
-    ),
-    (
-        "reader",
-        &[
-            "backup", "host", "model", "node", "oplog", "past", "point", "protocol", "restorer", "store",
-        ],
-    ),
-    (
-        "check",
-        &[
-            "backup", "cluster", "head", "host", "model", "node", "oplog", "point", "protocol", "restorer", "store",
-        ],
-    ),
-    (
-        "recovery",
-        &["backup", "cluster", "head", "host", "model", "node", "peers", "store"],
-    ),
-    (
-        "copy",
-        &[
-            "backup", "cluster", "head", "model", "node", "oplog", "peers", "point", "recovery", "restorer", "store",
-        ],
-    ),
-    (
-        "actors",
-        &[
-            "backup", "check", "cluster", "copy", "follow", "host", "model", "node", "peers", "protocol", "recovery",
-            "restorer", "store",
-        ],
-    ),
-    (
-        "api",
-        &[
-            "actors", "backup", "cluster", "config", "copy", "follow", "host", "model", "mongo", "node", "past",
-            "peers", "point", "protocol", "reader", "restore", "restorer", "store",
-        ],
-    ),
-    (
-        "service",
-        &["model", "host", "peers", "protocol", "api", "cluster", "restorer"],
-    ),
+    ("past", &["head", "model", "mongo", "oplog", "point-in-time", "protocol", "query", "restore", "store"]),
+    ("daemon-context", &["cluster", "head", "host", "model", "point-in-time", "protocol", "store"]),
+    ("backup", &[
+        "block", "cluster", "daemon-context", "head", "host", "model", "oplog", "point-in-time", "protocol", "store",
+    ]),
+    ("peers", &["backup", "cluster", "daemon-context", "host", "model", "protocol", "store"]),
+    ("restorable", &[
+        "backup", "cluster", "daemon-context", "head", "model", "oplog", "point-in-time", "protocol", "store",
+    ]),
+    ("restore-jobs", &[
+        "backup", "cluster", "daemon-context", "head", "host", "model", "mongo", "oplog", "point-in-time", "protocol",
+        "restorable", "restore", "store",
+    ]),
+    ("follow", &[
+        "backup", "cluster", "daemon-context", "head", "host", "model", "oplog", "past", "point-in-time", "protocol",
+        "restorable", "restore", "restore-jobs", "store",
+    ]),
+    ("past-reads", &[
+        "backup", "daemon-context", "host", "model", "oplog", "past", "point-in-time", "protocol", "restorable",
+        "restore-jobs", "store",
+    ]),
+    ("verify", &[
+        "backup", "cluster", "daemon-context", "head", "host", "model", "oplog", "point-in-time", "protocol",
+        "restorable", "store",
+    ]),
+    ("cluster-recovery", &["backup", "cluster", "daemon-context", "head", "host", "model", "peers", "store"]),
+    ("second-copy", &[
+        "backup", "cluster", "cluster-recovery", "daemon-context", "head", "model", "oplog", "peers", "point-in-time",
+        "restorable", "store",
+    ]),
+    ("actors", &[
+        "backup", "cluster", "cluster-recovery", "daemon-context", "follow", "host", "model", "peers", "protocol",
+        "restore-jobs", "second-copy", "store", "verify",
+    ]),
+    ("api", &[
+        "actors", "backup", "cluster", "config", "daemon-context", "follow", "host", "model", "mongo", "past",
+        "past-reads", "peers", "point-in-time", "protocol", "restorable", "restore", "restore-jobs", "second-copy",
+        "store",
+    ]),
+    ("service", &["api", "cluster", "host", "model", "peers", "protocol", "restore-jobs"]),
     ("client", &["model", "cluster", "config", "host", "protocol"]),
-    ("oidc", &["client", "config", "host", "model", "node", "protocol"]),
-    ("notify", &["client", "config", "host", "model", "node", "protocol"]),
-    (
-        "simulation",
-        &[
-            "block", "model", "host", "node", "protocol", "recovery", "store", "head", "restore", "cluster", "api",
-            "config", "agent", "service",
-        ],
-    ),
-    (
-        "headwater",
-        &[
-            "agent", "api", "client", "cluster", "config", "dbpath", "follow", "host", "model", "mongo", "node",
-            "notify", "oidc", "point", "protocol", "recovery", "restore", "service", "store", "wire",
-        ],
-    ),
+    ("oidc", &["client", "config", "daemon-context", "host", "model", "protocol"]),
+    ("notify", &["client", "config", "daemon-context", "host", "model", "protocol"]),
+    ("simulation", &[
+        "agent", "api", "block", "cluster", "cluster-recovery", "config", "daemon-context", "head", "host", "model",
+        "protocol", "restore", "service", "store",
+    ]),
+    ("headwater", &[
+        "agent", "api", "client", "cluster", "cluster-recovery", "config", "daemon-context", "dbpath", "follow", "host",
+        "model", "mongo", "notify", "oidc", "point-in-time", "protocol", "restore", "service", "store", "wire",
+    ]),
     ("testkit", &["model", "store", "xtask"]),
-    (
-        "tests",
-        &[
-            "block", "dbpath", "host", "model", "oplog", "protocol", "query", "store", "testkit", "xtask",
-        ],
-    ),
+    ("tests", &["block", "dbpath", "host", "model", "oplog", "protocol", "query", "store", "testkit", "xtask"]),
     ("xtask", &[]),
 ];
 

@@ -6,9 +6,9 @@ use actix::{AsyncContext, Context, Handler, Message};
 use futures::stream;
 use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
-use headwater_check::{CheckActor, Reach};
-use headwater_node::work::WorkError;
+use headwater_daemon_context::work::WorkError;
 use headwater_protocol::comparison::CompareReport;
+use headwater_verify::{CheckActor, Reach};
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{RestoreState, State, followers};
+use headwater_daemon_context::work::WorkError;
 use headwater_follow::daemon::{FollowActor, Sources};
 use headwater_host::Lane;
-use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{ActorRef, ActorSlot, Child, Role, Subject, Supervised, Wake};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::tasks::groom::GroomActor;
-use headwater_node::work::WorkError;
+use headwater_daemon_context::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{ActorSlot, Role, Supervised};

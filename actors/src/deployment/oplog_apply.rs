@@ -6,7 +6,7 @@ use actix::{Context, Handler, Message};
 use async_trait::async_trait;
 use headwater_backup::replica_set::head_requests::{HeadOwner, ImageRequest, ReadRequest, RepairRequest};
 use headwater_backup::tasks::oplog_apply::OplogApplyActor;
-use headwater_node::work::WorkError;
+use headwater_daemon_context::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_node::work::WorkError;
-use headwater_restorer::runner::RestoreActor;
+use headwater_daemon_context::work::WorkError;
+use headwater_restore_jobs::runner::RestoreActor;
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

@@ -18,10 +18,10 @@ use futures::{FutureExt, StreamExt};
 use headwater_backup::replica_set::scratch::remove_scratch;
 use headwater_backup::tasks::retention::RetentionActor;
 use headwater_cluster::ReplicaSet;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_follow::daemon::Sources;
 use headwater_host::{ExitReason, TaskEnded};
 use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_store::objects::StoreError;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix::{Context, Handler, Message};
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::tasks::initial_sync::SyncActor;
-use headwater_node::work::WorkError;
+use headwater_daemon_context::work::WorkError;
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;

@@ -9,10 +9,10 @@ use futures::TryFutureExt;
 use headwater_backup::replica_set::batching;
 use headwater_cluster::Command;
 use headwater_cluster::alerts::{self, AlertInputs, ProgressWatch, Standstills};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Task;
-use headwater_node::context::NodeContext;
-use headwater_node::submit::submit;
-use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::node::Upcall;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_node::audit_log::writer::LogWriter;
-use headwater_node::context::NodeContext;
-use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_daemon_context::audit_log::writer::LogWriter;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

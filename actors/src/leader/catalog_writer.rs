@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_node::context::NodeContext;
-use headwater_node::work::{NextStep, Work, WorkError};
-use headwater_recovery::catalog::writer::WrittenCatalog;
+use headwater_cluster_recovery::catalog::writer::WrittenCatalog;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use headwater_backup::tasks::snapshot::new_id;
 use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, Stage};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::{DeploymentName, SnapshotId};
-use headwater_node::context::NodeContext;
-use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::leader::{Leadership, submit_plan};

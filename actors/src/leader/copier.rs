@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use headwater_copy::Copier;
-use headwater_node::context::NodeContext;
-use headwater_node::copies::CopyTarget;
-use headwater_node::work::WorkError;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::copies::CopyTarget;
+use headwater_daemon_context::work::WorkError;
+use headwater_second_copy::Copier;
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::levels;
-use headwater_node::context::NodeContext;
-use headwater_node::needs::needs;
-use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::needs::needs;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_store::release;
 
 use crate::leader::{Leadership, submit_plan};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::{Command, StoreLocks};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Host;
 use headwater_model::{Feature, StoreUri};
-use headwater_node::context::NodeContext;
-use headwater_node::submit::submit;
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_protocol::error::RequestError;
 use headwater_store::backend::bucket::{Extension, LockRule, S3Bucket};
 use headwater_store::backend::open::StoreUris;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::data_keys;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::encryption::finish_rotation;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::DeploymentName;
-use headwater_node::context::NodeContext;
-use headwater_node::encryption::finish_rotation;
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_protocol::error::RequestError;
 use headwater_store::sealed::record;
 

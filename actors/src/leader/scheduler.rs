@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
 use headwater_cluster::{Command, NodeId, leases, placement, succession};
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::limits;
-use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::alerts::AlertKind;
-use headwater_node::context::NodeContext;
-use headwater_node::probed_store::ProbedStore;
-use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::probed_store::ProbedStore;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_store::backend::probe::Depth;
 use tokio::time::timeout;
 

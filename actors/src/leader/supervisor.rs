@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use headwater_cluster::alerts::AlertInputs;
-use headwater_copy::Copier;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Lane;
-use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_second_copy::Copier;
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::audit_writer::AuditWriter;

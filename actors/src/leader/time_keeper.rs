@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::{State, expiry_time};
-use headwater_node::context::NodeContext;
-use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 
 use crate::leader::submit_plan;
 use crate::tree::{ActorSlot, Role, Supervised};

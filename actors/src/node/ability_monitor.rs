@@ -13,13 +13,13 @@ use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use headwater_cluster::{State, data_keys, needs};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::reach::{self, CopyProbe, Effort, Finding};
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_follow::daemon::target_probe::TargetProbe;
 use headwater_host::ability::PROBE_EVERY;
 use headwater_model::MasterKeyId;
 use headwater_model::ability::Need;
-use headwater_node::context::NodeContext;
-use headwater_node::reach::{self, CopyProbe, Effort, Finding};
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_store::objects::Objects;
 use tokio::time::Instant;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Context, Handler, Message};
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::DeploymentName;
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::agents::{AgentProblem, KnownAgents};
 use headwater_protocol::agent::{OrdersRequest, SourceTrial, SourceTried};
 use tokio::sync::{oneshot, watch};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::NodeId;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::Feature;
-use headwater_node::submit::submit;
-use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::node::failure_detector::Peers;
 use crate::notifier::Notifier;

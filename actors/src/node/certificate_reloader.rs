@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
-use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

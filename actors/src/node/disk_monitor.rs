@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::real::adjust_ballast;
-use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::node::failure_detector::Peers;
 use crate::tree::{ActorSlot, Role, Supervised};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::{Command, Level, State, alerts, apply};
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::{AlertKind, Feature};
-use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::leader::AlertMonitor;

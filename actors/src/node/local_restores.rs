@@ -8,12 +8,12 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::restores;
 use headwater_cluster::{NodeId, RestoreState, State};
+use headwater_daemon_context::context::NodeContext;
 use headwater_follow::daemon::{FollowActor, Sources};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
-use headwater_node::context::NodeContext;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restorer::runner::RestoreActor;
+use headwater_restore_jobs::runner::RestoreActor;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::tree::{ActorRef, ActorSlot, Child, Subject};

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
 use headwater_cluster::{Command, NodeId, ReplicaSet, Response};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::Epoch;
-use headwater_node::context::NodeContext;
-use headwater_node::submit::submit;
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::rpc::{PeerRequest, ask};
 use headwater_protocol::agent::Accepted;
 use headwater_protocol::error::{RequestError, RequestErrorKind};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Host;
-use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::tree::{ActorSlot, Role, Supervised};
 

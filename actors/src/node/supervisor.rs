@@ -8,9 +8,9 @@ use std::time::Duration;
 use actix::{AsyncContext, Context};
 use futures::stream;
 use headwater_cluster::State;
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, Epoch};
-use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::deployment::supervisor::DeploymentSupervisor;

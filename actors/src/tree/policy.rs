@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use headwater_daemon_context::work::WorkError;
 use headwater_host::{Backoff, stall};
-use headwater_node::work::WorkError;
 use tokio::time::Instant;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, fut};
+use headwater_daemon_context::work::{NextStep, Work, WorkError};
 use headwater_model::limits;
-use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 

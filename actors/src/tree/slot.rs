@@ -16,10 +16,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use headwater_cluster::times::rfc3339;
+use headwater_daemon_context::metrics::{ActorMetrics, Metrics};
+use headwater_daemon_context::work::WorkError;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, ReplicaSetId, readable, redact};
-use headwater_node::metrics::{ActorMetrics, Metrics};
-use headwater_node::work::WorkError;
 use headwater_protocol::actors::{ActorState, ActorView};
 use parking_lot::Mutex;
 use tokio::time::Instant;

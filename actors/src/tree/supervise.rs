@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use actix::{AsyncContext, Context};
 use futures::FutureExt;
+use headwater_daemon_context::work::WorkError;
 use headwater_host::spawn::panic_text;
 use headwater_host::{ExitReason, Lane, Task};
 use headwater_model::limits;
-use headwater_node::work::WorkError;
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 use tracing::Instrument;

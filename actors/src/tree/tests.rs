@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Context, Handler};
+use headwater_daemon_context::metrics::Metrics;
+use headwater_daemon_context::work::{Gauge, NextStep, Progress, StoreAnswers, Work, WorkError};
 use headwater_host::{Exit, ExitReason, Host, Lane};
 use headwater_model::limits;
-use headwater_node::metrics::Metrics;
-use headwater_node::work::{Gauge, NextStep, Progress, StoreAnswers, Work, WorkError};
 use headwater_protocol::actors::ActorState;
 use parking_lot::Mutex;
 use tokio::task::LocalSet;

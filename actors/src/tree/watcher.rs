@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use headwater_daemon_context::work::{Gauge, Progress, StoreAnswers, WorkError};
 use headwater_model::readable;
-use headwater_node::work::{Gauge, Progress, StoreAnswers, WorkError};
 
 use super::{ActorSlot, Role};
 

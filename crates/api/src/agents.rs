@@ -12,10 +12,10 @@ use headwater_actors::node::agent_registry::Agents;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_backup::replica_set::health;
 use headwater_cluster::{Command, State, placement};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{ReplicaSetId, limits};
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
 use headwater_protocol::agent::{

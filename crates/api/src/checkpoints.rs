@@ -3,9 +3,9 @@
 use headwater_cluster::checkpoints::{self, BalancerState, Checkpoint, Outcome};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Snapshot, State};
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
 use headwater_protocol::admin::{Position, SnapshotView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 

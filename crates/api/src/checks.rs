@@ -8,12 +8,12 @@ use headwater_cluster::restores::VerifiedRestore;
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Response, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::reach::{self, Finding};
+use headwater_daemon_context::submit::submit;
 use headwater_model::readable::bytes;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::reach::{self, Finding};
-use headwater_node::submit::submit;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::{
@@ -21,7 +21,8 @@ use headwater_protocol::integrity::{
     VerificationBase, VerificationRequest, VerificationView,
 };
 use headwater_protocol::read_back::{ReadBackVerdict, VerifiedRestoreView};
-use headwater_restorer as restores;
+use headwater_restorable::Subject;
+use headwater_restore_jobs as restores;
 
 /// Starts and shows checks of the stored data.
 pub struct Verification {
@@ -78,7 +79,7 @@ impl Verification {
             None => None,
             Some(at) => {
                 let request = RestoreRequest::everything(at.clone(), Destination::Archive);
-                let subject = restores::Subject::Set(self.ownership.to_read(&set).await?);
+                let subject = Subject::Set(self.ownership.to_read(&set).await?);
                 let planned = restores::plan(&subject, &request, &restores::PlanProgress::default()).await?;
                 Some(planned.view.at.into())
             }
@@ -178,7 +179,7 @@ impl Verification {
 
     /// A check would pass with a data key that is left only in memory, although nothing could be restored after a restart.
     async fn require_master_key(&self, name: &DeploymentName) -> Result<(), RequestError> {
-        let Some(wrapped) = headwater_node::encryption::key_of(&self.ctx, name) else {
+        let Some(wrapped) = headwater_daemon_context::encryption::key_of(&self.ctx, name) else {
             return Ok(());
         };
         let Finding::Failed(cause) = reach::key_source(&self.ctx, &wrapped.master).await else {

@@ -3,8 +3,8 @@
 use headwater_cluster::drills::{Drill, DrillEvent};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, State};
+use headwater_daemon_context::submit::submit;
 use headwater_model::DeploymentName;
-use headwater_node::submit::submit;
 use headwater_protocol::drills::{DrillReport, DrillStatus, DrillVerdict, DrillView};
 use headwater_protocol::error::RequestError;
 

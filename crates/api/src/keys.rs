@@ -2,11 +2,11 @@
 
 use futures::future::join_all;
 use headwater_cluster::{Command, Deployment, NodeId, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::encryption::finish_rotation;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{DeploymentName, MasterKeyId, WrappedKey};
-use headwater_node::context::NodeContext;
-use headwater_node::encryption::finish_rotation;
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
 use headwater_peers::rpc::{self, PeerRequest};
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
 use headwater_protocol::error::{RequestError, RequestErrorKind};

@@ -53,9 +53,9 @@ use std::sync::{Arc, Weak};
 
 use headwater_actors::node::Node;
 use headwater_actors::node::local_restores::LocalRestores;
+use headwater_daemon_context::context::NodeContext;
 use headwater_host::Serve;
-use headwater_node::context::NodeContext;
-use headwater_reader::answer::PastReads;
+use headwater_past_reads::answer::PastReads;
 
 pub use access::Access;
 pub use agents::Ingest;
@@ -118,7 +118,7 @@ pub struct Api {
 
 impl Api {
     /// The services of a node that owns nothing and is in no cluster, over the control state of
-    /// `headwater_recovery::control_to_read`; and their server, without which they do not answer.
+    /// `headwater_cluster_recovery::control_to_read`; and their server, without which they do not answer.
     pub fn reading(ctx: NodeContext) -> (Arc<Api>, Arc<dyn Serve>) {
         let node = Node::new(ctx.into_private());
         node.member.only_read();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
-use headwater_node::error::not_found;
-use headwater_node::probed_store::why_unshareable;
-use headwater_node::submit::submit;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::probed_store::why_unshareable;
+use headwater_daemon_context::submit::submit;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{JoinReply, PeerRequest};
 use headwater_protocol::agent::Accepted;
@@ -190,10 +190,10 @@ mod tests {
 
     use futures::FutureExt;
     use headwater_cluster::{Level, Settings};
+    use headwater_daemon_context::context::NodeContext;
+    use headwater_daemon_context::settings::Tuning;
     use headwater_host::Host;
     use headwater_host::memory::MemoryDisk;
-    use headwater_node::context::NodeContext;
-    use headwater_node::settings::Tuning;
     use headwater_store::backend::memory::MemoryObjects;
 
     use super::*;

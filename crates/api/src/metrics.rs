@@ -9,8 +9,8 @@ use std::sync::Arc;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_cluster::{RestoreState, scrub};
+use headwater_daemon_context::context::NodeContext;
 use headwater_model::{AlertKind, BackupState, ReplicaSetId};
-use headwater_node::context::NodeContext;
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 

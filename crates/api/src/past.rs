@@ -2,28 +2,28 @@
 //!
 //! Unlike restores they are not in the control state: the daemon that was asked answers from the stores, and the work ends with
 //! the connection.
-//! The work itself is in `headwater_reader`.
+//! The work itself is in `headwater_past_reads`.
 
 use std::sync::Arc;
 
+use headwater_daemon_context::context::NodeContext;
 use headwater_model::DeploymentName;
-use headwater_node::context::NodeContext;
 use headwater_past::listing::Listing;
 use headwater_past::live::LiveDatabase;
 use headwater_past::query::Query;
 use headwater_past::scan::Scan;
 use headwater_past::selector::Selector;
 use headwater_past::{Resumable, namespace, versions};
-use headwater_point::naming::Namespaces;
+use headwater_past_reads::answer::{PastReads, answer};
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
 };
 use headwater_protocol::redact;
-use headwater_reader::answer::{PastReads, answer};
-use headwater_restorer::pipe::ArchiveStream;
-use headwater_restorer::{Names, Subject};
+use headwater_restorable::{Names, Subject};
+use headwater_restore_jobs::pipe::ArchiveStream;
 
 use crate::identity::SourceIdentity;
 use crate::present::Presence;

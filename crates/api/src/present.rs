@@ -14,12 +14,12 @@ use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::membership::Member;
 use headwater_backup::replica_set::batching;
 use headwater_backup::replica_set::catch_up::{CaughtUp, Patience};
+use headwater_daemon_context::context::NodeContext;
 use headwater_model::{DeploymentName, Feature, ReplicaSetId, Ts};
-use headwater_node::context::NodeContext;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{At, ReplicaSetStatus};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restorer::present::Present;
+use headwater_restorable::present::Present;
 use tokio::time::{Instant, sleep};
 
 use crate::router::Router;

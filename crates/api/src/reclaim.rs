@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use headwater_cluster::Command;
 use headwater_cluster::history::{DisagreementKind, HistoryCommand, StoreName, describe};
-use headwater_copy::has_writer;
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_second_copy::has_writer;
 
 use crate::Cluster;
 

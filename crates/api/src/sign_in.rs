@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use headwater_cluster::Key;
 use headwater_cluster::audit::REFUSED;
+use headwater_daemon_context::sign_in::{Identity, SignIn, SignInError};
 use headwater_model::audit::AuditDetails;
 use headwater_model::sign_in::granted;
 use headwater_model::{DeploymentName, Feature, KeyName, KeyRole};
-use headwater_node::sign_in::{Identity, SignIn, SignInError};
 use headwater_protocol::access::CreatedKey;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::sign_in::{PATH, SignInOffer, SignInRequest, SignedIn};

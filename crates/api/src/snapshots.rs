@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_cluster::{Command, holds};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::{submit, submit_by};
 use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::submit::{submit, submit_by};
 use headwater_protocol::admin::{Behind, SnapshotView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 

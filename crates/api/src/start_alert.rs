@@ -6,9 +6,9 @@ use std::sync::Arc;
 use headwater_actors::notifier::Notifier;
 use headwater_cluster::alerts::{Alert, Problem};
 use headwater_cluster::{Command, Level, State, apply};
+use headwater_daemon_context::channels::Channel;
 use headwater_host::Host;
 use headwater_model::AlertKind;
-use headwater_node::channels::Channel;
 
 /// Stands for the cluster's id in notifications, which the process may be unable to read.
 const UNKNOWN_CLUSTER: &str = "unknown";

@@ -9,18 +9,18 @@ use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::store_guard::StoreStatus;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::store_problems;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::store_problems;
 use headwater_peers::sharding;
-use headwater_point::plan::{Base, ContiguousRange, Restorable};
+use headwater_point_in_time::plan::{Base, ContiguousRange, Restorable};
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
 use headwater_protocol::error::RequestError;
 use headwater_protocol::redact;
-use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
+use headwater_restorable::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
 use crate::kit_watch::KitWatch;
@@ -239,7 +239,7 @@ fn ranges_from_snapshots(
     let newest = bases.iter().map(|base| base.at).max();
     bases.retain(|base| has_oplog(base.at) || Some(base.at) == newest);
 
-    let ranges = headwater_point::plan::restorable(&bases, oplog_ranges).into_iter();
+    let ranges = headwater_point_in_time::plan::restorable(&bases, oplog_ranges).into_iter();
     ranges
         .map(|range| Range {
             from: range.from.into(),

@@ -3,10 +3,10 @@
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::trash::{TrashCommand, TrashEntry, held_by, retained_until_ms};
 use headwater_cluster::{Command, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_model::DeploymentName;
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
 use headwater_protocol::admin::Rewrapped;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::internal::ClusterKey;

@@ -21,12 +21,12 @@ use headwater_past::runs::{Run, RunId};
 use headwater_past::selector::Selector;
 use headwater_past::undo::Intent;
 use headwater_past::writer::Session;
+use headwater_past_reads::answer::answer;
+use headwater_past_reads::reading::Reading;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::undo::{UndoRequest, UndoView};
-use headwater_reader::answer::answer;
-use headwater_reader::reading::Reading;
-use headwater_restorer::pipe::ArchiveStream;
+use headwater_restore_jobs::pipe::ArchiveStream;
 
 use crate::past::Past;
 use crate::runs::Author;

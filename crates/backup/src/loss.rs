@@ -14,9 +14,9 @@ pub mod shards;
 
 use std::collections::VecDeque;
 
+use headwater_daemon_context::settings::LossLimits;
 use headwater_head::live::Counts;
 use headwater_model::Ts;
-use headwater_node::settings::LossLimits;
 use serde::{Deserialize, Serialize};
 
 /// Sources with fewer documents are usually experiments.

@@ -27,11 +27,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use headwater_cluster::{ImageRef, ReplicaSet, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::encryption::{Location, Purpose};
+use headwater_daemon_context::history;
+use headwater_daemon_context::work::{Gauge, Progress};
 use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId};
-use headwater_node::context::NodeContext;
-use headwater_node::encryption::{Location, Purpose};
-use headwater_node::history;
-use headwater_node::work::{Gauge, Progress};
 use headwater_oplog::touched;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::memory::MemoryObjects;

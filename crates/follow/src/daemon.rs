@@ -21,7 +21,7 @@ use headwater_backup::replica_set::progress::BackupPosition;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::{Server, Target};
-use headwater_restorer::orders::Surroundings;
+use headwater_restore_jobs::orders::Surroundings;
 
 pub use actor::FollowActor;
 

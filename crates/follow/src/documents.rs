@@ -21,9 +21,9 @@ use headwater_model::limits;
 use headwater_oplog::{CappedOrder, DocumentKey, raw};
 use headwater_past::dataset::{NewRecords, PartRecords};
 use headwater_past::diff::Differences;
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::PointInTimeCollection;
-use headwater_point::spool::Spool;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::PointInTimeCollection;
+use headwater_point_in_time::spool::Spool;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_store::blocks::Blocks;
 

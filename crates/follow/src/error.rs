@@ -1,7 +1,7 @@
 //! Why a follower has stopped, by what its caller does next.
 
 use headwater_backup::loss::Loss;
-use headwater_point::source::SourceError;
+use headwater_point_in_time::source::SourceError;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::{ErrorClass, LoadError};
 use headwater_store::objects::StoreError;

@@ -16,8 +16,8 @@ use headwater_model::Ts;
 use headwater_model::limits::steps;
 use headwater_protocol::admin::{DAYS_AGO, Destination, RestoreRequest};
 use headwater_protocol::error::RequestError;
+use headwater_restorable::Subject;
 use headwater_restore::load::{predict_errors, source_fcv};
-use headwater_restorer::Subject;
 use headwater_store::blocks::Blocks;
 
 use crate::error::FollowError;

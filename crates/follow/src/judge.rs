@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use headwater_backup::loss::census::{Census, Counted};
 use headwater_backup::replica_set::holds::matcher;
 use headwater_cluster::{Hold, HoldCause};
+use headwater_daemon_context::settings::LossLimits;
 use headwater_model::{Namespace, Ts};
-use headwater_node::settings::LossLimits;
-use headwater_point::source::PointInTimeCollection;
+use headwater_point_in_time::source::PointInTimeCollection;
 
 use crate::error::FollowError;
 use crate::mark::Position;

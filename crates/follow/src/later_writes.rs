@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::entry::{Entry, Op};
 use headwater_oplog::key::DocumentKey;
-use headwater_point::expiry::Expiry;
-use headwater_point::naming::Item;
-use headwater_restorer::Subject;
+use headwater_point_in_time::expiry::Expiry;
+use headwater_point_in_time::naming::Item;
+use headwater_restorable::Subject;
 
 use crate::error::FollowError;
 use crate::owned::Shape;

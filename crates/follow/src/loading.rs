@@ -6,7 +6,7 @@
 
 use async_trait::async_trait;
 use headwater_model::Namespace;
-use headwater_point::naming::{Chosen, Item};
+use headwater_point_in_time::naming::{Chosen, Item};
 use headwater_restore::load::{Cursor, Loaded, Observer, Settings, Stage, Step as LoadStep, load};
 use tokio::sync::Mutex;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::{Epoch, Incarnation, ReplicaSetId, Ts};
-use headwater_point::rules;
+use headwater_point_in_time::rules;
 use headwater_protocol::admin::{Destination, RestoreRequest, RestoreRules};
 use headwater_protocol::read_back::ReadBackReport;
 use serde::{Deserialize, Serialize};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::Document;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
-use headwater_point::definitions;
-use headwater_point::naming::{Item, Kind};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Item, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::error::FollowError;

@@ -107,8 +107,8 @@ fn for_documents(facts: Facts<'_>) -> Action {
 mod tests {
     use bson::{Document, doc};
     use headwater_model::{CollectionUuid, Namespace};
-    use headwater_point::naming::{Item, Kind};
-    use headwater_point::source::PointInTimeCollection;
+    use headwater_point_in_time::naming::{Item, Kind};
+    use headwater_point_in_time::source::PointInTimeCollection;
 
     use super::*;
 

@@ -8,13 +8,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_model::Ts;
 use headwater_model::readable::some_of;
-use headwater_point::census::{self, Census};
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::PointInTimeCollection;
+use headwater_point_in_time::census::{self, Census};
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::PointInTimeCollection;
 use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport, ReadBackVerdict};
+use headwater_restorable::Subject;
 use headwater_restore::load::Loaded;
 use headwater_restore::read_back::{self, Caveat, Findings, SentDocuments};
-use headwater_restorer::{Subject, report_validators};
+use headwater_restore_jobs::report_validators;
 use tokio::time::Instant;
 
 use crate::error::FollowError;

@@ -6,9 +6,9 @@
 use headwater_model::{Namespace, Ts};
 use headwater_oplog::entry::{Entry, Op};
 use headwater_oplog::raw;
-use headwater_point::naming::Pattern;
+use headwater_point_in_time::naming::Pattern;
 use headwater_protocol::admin::{OtherCollections, RestoreRule, RestoreRules};
-use headwater_restorer::Subject;
+use headwater_restorable::Subject;
 use serde::{Deserialize, Serialize};
 
 use crate::error::FollowError;

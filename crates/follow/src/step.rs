@@ -23,7 +23,7 @@ use futures::{FutureExt, StreamExt};
 use headwater_model::limits::steps::WRITERS;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_past::dataset::NewRecords;
-use headwater_point::source::PointInTimeCollection;
+use headwater_point_in_time::source::PointInTimeCollection;
 use headwater_restore::load::Cursor;
 use headwater_restore::read_back;
 use headwater_store::blocks::Blocks;

@@ -1,8 +1,8 @@
 //! What a follower holds back until its promotion. The ledger has it, so that a promotion can do without the backup.
 
 use bson::{Document, doc};
-use headwater_point::definitions;
-use headwater_point::naming::{Chosen, Kind};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Chosen, Kind};
 use headwater_restore::load::create::CreatePlan;
 use serde::{Deserialize, Serialize};
 

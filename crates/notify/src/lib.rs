@@ -14,9 +14,9 @@ mod text;
 use std::sync::Arc;
 
 use headwater_config::channels;
+use headwater_daemon_context::channels::{Channel, Channels, Heartbeat};
 use headwater_host::Host;
 use headwater_host::real::Authorities;
-use headwater_node::channels::{Channel, Channels, Heartbeat};
 
 use email::Email;
 use http::Endpoint;

@@ -3,8 +3,8 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_config::channels::Secret;
+use headwater_daemon_context::channels::{Channel, NotifyError};
 use headwater_model::AlertKind;
-use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use serde::Deserialize;
 use serde_json::{Value, json};

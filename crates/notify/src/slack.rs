@@ -4,7 +4,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_node::channels::{Channel, NotifyError};
+use headwater_daemon_context::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::AlertView;
 use serde_json::{Value, json};
 

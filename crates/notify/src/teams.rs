@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_node::channels::{Channel, NotifyError};
+use headwater_daemon_context::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use serde_json::{Value, json};
 

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_config::{Settings, Sources};
+use headwater_daemon_context::channels::NotifyError;
 use headwater_host::real::{TlsAcceptor, use_aws_lc};
 use headwater_model::{AlertKind, BackupState};
-use headwater_node::channels::NotifyError;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 
 use super::*;

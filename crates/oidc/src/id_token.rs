@@ -1,7 +1,7 @@
 //! Verifies an ID token, as in section 3.1.3.7 of OpenID Connect Core.
 
+use headwater_daemon_context::sign_in::Identity;
 use headwater_model::sign_in::Person;
-use headwater_node::sign_in::Identity;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{DecodingKey, Header, Validation};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use headwater_model::Ts;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
 

@@ -11,7 +11,7 @@ use headwater_head::difference::{Candidates, Prefetch, UpcomingKeys};
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
 use headwater_oplog::key::DocumentKey;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
 

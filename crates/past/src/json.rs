@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::raw::{self, Element, kind};
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::DocumentDiff;
 use headwater_restore::dump::json;

@@ -6,7 +6,7 @@ use bson::{RawDocument, RawDocumentBuf};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use headwater_model::{Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
-use headwater_point::routing::operations::Operation;
+use headwater_point_in_time::routing::operations::Operation;
 
 /// Follows the entries of one shard.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use headwater_model::limits;
 use headwater_oplog::key::DocumentKey;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_query::Filter;
 

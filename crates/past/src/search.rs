@@ -10,7 +10,7 @@ mod documents;
 use std::collections::BTreeSet;
 
 use headwater_model::{Ts, limits};
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff};

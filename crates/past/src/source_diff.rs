@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use headwater_head::live::is_users;
 use headwater_oplog::key::DocumentKey;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;

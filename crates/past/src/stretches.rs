@@ -3,7 +3,7 @@
 //! The planner of restores decides how far an image reaches, so a search never replays what a restore would not.
 
 use headwater_model::Ts;
-use headwater_point::plan::{Base, ContiguousRange, Plan, restorable};
+use headwater_point_in_time::plan::{Base, ContiguousRange, Plan, restorable};
 
 /// An instant, and the oplog after it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tells what users have made from what belongs to the server. Pure.
 
 use headwater_model::Namespace;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 
 use crate::replay::Event;
 

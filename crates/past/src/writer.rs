@@ -20,7 +20,7 @@ use bytes::Bytes;
 use headwater_model::limits::transactions::BESIDE_APPLICATIONS;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::key::DocumentKey;
-use headwater_point::spool::{Rows, Spool};
+use headwater_point_in_time::spool::{Rows, Spool};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::ErrorClass;
 use headwater_restore::load::transaction_writer::{Abort, Attempt, Size, TransactionWriter, Work, obstacle};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use headwater_backup::replica_set::live_status::AgentReport;
 use headwater_cluster::sharding::{self, Member, Role};
 use headwater_cluster::{Deployment, Response, Sharding, State, apply};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::submit::submit;
 use headwater_model::ReplicaSetId;
-use headwater_node::context::NodeContext;
-use headwater_node::submit::submit;
 use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 

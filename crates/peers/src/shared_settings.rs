@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use headwater_cluster::NodeId;
 use headwater_cluster::copies::CopySettings;
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::copies::CopyTarget;
+use headwater_daemon_context::settings::Tuning;
 use headwater_model::retention::{PERIODS, Unit};
-use headwater_node::context::NodeContext;
-use headwater_node::copies::CopyTarget;
-use headwater_node::settings::Tuning;
 use serde::{Deserialize, Serialize};
 
 use super::rpc::{self, PeerRequest};

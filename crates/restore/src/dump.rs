@@ -36,7 +36,7 @@ pub use parser::{ArchiveError, ArchiveParser, Documents, Event};
 pub use to_directory::{ArchiveToDirectory, ExtractError, Extracted};
 pub use writer::archive;
 
-use headwater_point::source::SourceError;
+use headwater_point_in_time::source::SourceError;
 
 /// Why an export failed. What was written of it is incomplete and cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -2,8 +2,8 @@
 
 use bson::Document;
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::PointInTimeCollection;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::PointInTimeCollection;
 
 /// A collection without documents and indexes, whose UUID is the beginning of its name.
 pub fn collection(name: &str, options: Document) -> PointInTimeCollection {

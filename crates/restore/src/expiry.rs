@@ -1,7 +1,7 @@
 //! Finds collections that delete documents by their age. Pure.
 
 use bson::{Bson, Document};
-use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
 
 use crate::load::create;
 

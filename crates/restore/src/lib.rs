@@ -1,4 +1,4 @@
-//! Writes a point in time, as `headwater_point` reads it, to a server, a dump or a data directory.
+//! Writes a point in time, as `headwater_point_in_time` reads it, to a server, a dump or a data directory.
 //!
 //! Begin with [`load`], whose header lists the steps of a restore.
 //!

@@ -66,8 +66,8 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use headwater_model::Namespace;
-use headwater_point::naming::{Chosen, Item, Kind};
-use headwater_point::source::Source;
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::source::Source;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
 
 use crate::load::index_label;
 

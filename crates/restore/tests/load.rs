@@ -14,8 +14,8 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bson::{Bson, DateTime, Document, Timestamp, doc};
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_point::naming::{Chosen, Selection, choose};
-use headwater_point::source::{self, InMemoryCollections, PointInTimeCollection, Source};
+use headwater_point_in_time::naming::{Chosen, Selection, choose};
+use headwater_point_in_time::source::{self, InMemoryCollections, PointInTimeCollection, Source};
 use headwater_protocol::admin::Rename;
 use headwater_protocol::comparison::{ContentDigest, Layout};
 use headwater_restore::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
@@ -485,7 +485,7 @@ fn a_load_may_run_on_any_thread() {
 async fn hashed_shard_keys_are_those_of_the_server() {
     use bson::spec::BinarySubtype;
     use bson::{Binary, Decimal128, JavaScriptCodeWithScope, Regex};
-    use headwater_point::routing::ShardKey;
+    use headwater_point_in_time::routing::ShardKey;
 
     let mongod = Mongod::start().await;
     let decimal = |text: &str| Bson::Decimal128(text.parse::<Decimal128>().unwrap());

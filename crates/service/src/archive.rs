@@ -7,7 +7,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, stream};
-use headwater_restorer::pipe::ArchiveStream;
+use headwater_restore_jobs::pipe::ArchiveStream;
 
 use crate::audit::{Entry, Streaming};
 use crate::endpoint::{Content, Output};
@@ -75,7 +75,7 @@ fn pieces(archive: ArchiveStream, entry: Option<Streaming>) -> impl Stream<Item 
 mod tests {
     use actix_web::{App, HttpServer, web};
     use headwater_protocol::error::{RequestError, RequestErrorKind};
-    use headwater_restorer::pipe::pipe;
+    use headwater_restore_jobs::pipe::pipe;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_cluster::{Control, State};
+use headwater_daemon_context::channels::{Channel, NotifyError};
 use headwater_model::{AlertKind, MasterKeyId};
-use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::AlertView;
 use headwater_store::sealed::{KeyError, MasterKey, MasterKeys, Secret};
 

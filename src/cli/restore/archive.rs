@@ -13,7 +13,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::Host;
 use headwater_model::Parallelism;
-use headwater_point::rules::FAILED_BY_DOUBT;
+use headwater_point_in_time::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, DumpFile, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_point::rules::FAILED_BY_DOUBT;
+use headwater_point_in_time::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::{RestoreState, RestoreView};
 use headwater_protocol::follow::FollowerState;
 

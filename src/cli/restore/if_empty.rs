@@ -49,7 +49,7 @@ impl TypedAt {
 
 /// What a directory records of its request: all that decides its documents, and no secret.
 pub fn stamp(deployment: Option<&str>, request: &RestoreRequest) -> String {
-    let rules = request.rules.as_ref().map(headwater_point::rules::digest);
+    let rules = request.rules.as_ref().map(headwater_point_in_time::rules::digest);
     let request = RestoreRequest {
         rules: None,
         ..request.clone()

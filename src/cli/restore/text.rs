@@ -216,7 +216,7 @@ fn backup_filter(plan: &RestorePlanView) -> Option<&str> {
     let mut remarked = plan
         .remarks
         .iter()
-        .filter_map(|remark| remark.strip_prefix(headwater_point::naming::FILTERED));
+        .filter_map(|remark| remark.strip_prefix(headwater_point_in_time::naming::FILTERED));
     plan.backup_filter.as_deref().or(remarked.next().map(str::trim))
 }
 

@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_daemon_context::settings::LossLimits;
 use headwater_head::live::{Counts, is_users};
 use headwater_model::Namespace;
 use headwater_model::readable::some_of;
-use headwater_node::settings::LossLimits;
 
 use super::MEASURES;
 

@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
+use headwater_daemon_context::settings::LossLimits;
 use headwater_head::live::Counts;
 use headwater_model::Ts;
-use headwater_node::settings::LossLimits;
 use serde::{Deserialize, Serialize};
 
 use super::{Loss, LossWatch};

@@ -3,7 +3,7 @@
 
 use headwater_cluster::Command;
 use headwater_cluster::balancer::{self, BalancerStep, Wanted};
-use headwater_node::submit::submit;
+use headwater_daemon_context::submit::submit;
 use headwater_protocol::agent::{BalancerCommand, BalancerOrder, BalancerOutcome, BalancerReport};
 use headwater_protocol::error::RequestError;
 

@@ -5,10 +5,10 @@
 
 use headwater_cluster::checkpoints::{self, ApplyLimit};
 use headwater_cluster::{ReplicaSet, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::settings::Tuning;
 use headwater_model::limits::requests::{LAG_BEYOND_WAIT_SECONDS, NOOP_WAIT_MS};
 use headwater_model::{Incarnation, Phase, ReplicaSetId, limits};
-use headwater_node::context::NodeContext;
-use headwater_node::settings::Tuning;
 use headwater_protocol::agent::Batching;
 use headwater_store::layout;
 

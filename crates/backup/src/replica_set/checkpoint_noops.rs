@@ -5,8 +5,8 @@
 //! takes at most a second where clocks agree.
 
 use headwater_cluster::{Command, checkpoints};
+use headwater_daemon_context::submit::submit;
 use headwater_model::Ts;
-use headwater_node::submit::submit;
 use headwater_protocol::agent::{NoopEntry, NoopOrder};
 use headwater_protocol::error::RequestError;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use headwater_cluster::{Command, Extent, Hold, HoldCause, State, Witness, holds};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{DeploymentName, Feature, Namespace, Ts};
-use headwater_node::context::NodeContext;
-use headwater_node::submit::submit;
-use headwater_point::naming::Pattern;
+use headwater_point_in_time::naming::Pattern;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::{Deserialize, Serialize};
 

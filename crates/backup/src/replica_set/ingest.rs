@@ -21,8 +21,8 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_block::slice::LeafSlice;
 use headwater_cluster::{Command, ReplicaSet, State};
+use headwater_daemon_context::submit::submit;
 use headwater_model::{Feature, Incarnation, Namespace, NamespaceFilter, Optime, Phase};
-use headwater_node::submit::submit;
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
     Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, StreamProblem, SyncBeginHeader,

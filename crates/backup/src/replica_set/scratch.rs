@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::encryption;
 use headwater_model::Epoch;
-use headwater_node::context::NodeContext;
-use headwater_node::encryption;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::layout;

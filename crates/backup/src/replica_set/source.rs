@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use headwater_cluster::{Command, HoldCause, Level, ReplicaSet};
+use headwater_daemon_context::submit::submit;
 use headwater_model::{Feature, Phase};
-use headwater_node::submit::submit;
 use headwater_protocol::error::RequestError;
 
 use crate::replica_set::ReplicaSetContext;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use headwater_cluster::Command;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{ClockStep, Feature, Incarnation, Ts, limits};
-use headwater_node::submit::submit;
 use headwater_oplog::write_time;
 use headwater_protocol::error::RequestErrorKind;
 use tokio::time::{Instant, timeout};

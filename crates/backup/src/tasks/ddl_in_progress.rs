@@ -9,11 +9,11 @@
 //! belong to a shard.
 
 use bson::Document;
+use headwater_daemon_context::work::WorkError;
 use headwater_head::Head;
 use headwater_model::limits;
-use headwater_node::work::WorkError;
-use headwater_point::routing::Shards;
-use headwater_point::routing::operations::{COORDINATORS, Operation};
+use headwater_point_in_time::routing::Shards;
+use headwater_point_in_time::routing::operations::{COORDINATORS, Operation};
 
 /// Describes what is in progress, read from a head at the checkpoint time. `members` names the checkpoint's replica sets.
 pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, WorkError> {

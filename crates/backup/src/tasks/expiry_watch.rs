@@ -14,7 +14,7 @@ use headwater_model::CollectionUuid;
 use headwater_oplog::entry::{Entry, Op};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
-use headwater_point::expiry::Expiry;
+use headwater_point_in_time::expiry::Expiry;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// A read can cost a request to the store, so deletions are sampled: after one read, the next `documents / SAMPLES` get its

@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use headwater_cluster::grooms::{Asked, Grooming, PACKS_PER_COMMAND};
 use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
+use headwater_daemon_context::context::NodeContext;
+use headwater_daemon_context::history;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_model::erasure::Sweep;
 use headwater_model::{Feature, Incarnation, Phase, ReplicaSetId, limits};
-use headwater_node::context::NodeContext;
-use headwater_node::history;
-use headwater_node::submit::submit;
-use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_store::pack::groom::Thresholds;
 use headwater_store::saved_listing::Extent;
 use tokio::time::Instant;

@@ -1,8 +1,8 @@
 //! Finds the losses among the entries that a head applies: leaves out what has expired or moved, and names what is gone.
 
+use headwater_daemon_context::settings::LossLimits;
 use headwater_head::Head;
 use headwater_model::{CollectionUuid, Ts};
-use headwater_node::settings::LossLimits;
 use headwater_oplog::entry::{Entry, Op};
 use headwater_oplog::raw;
 use serde::{Deserialize, Serialize};

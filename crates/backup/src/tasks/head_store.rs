@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use headwater_cluster::{Command, Coverage, ImageRef, ReplicaSet};
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::WorkError;
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     Collection, CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
@@ -15,8 +17,6 @@ use headwater_head::{
 use headwater_host::memory_pool::PoolShare;
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Feature, Incarnation, Optime, Phase, limits};
-use headwater_node::submit::submit;
-use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
 use headwater_store::layout::images;
 use tokio::sync::OwnedMutexGuard;

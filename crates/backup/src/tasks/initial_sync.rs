@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use headwater_cluster::{Command, ReplicaSet};
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_head::{Head, MissingDocument, Sample};
 use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Parallelism, Phase, limits};
-use headwater_node::submit::submit;
-use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::agent::FetchRequest;
 use headwater_store::objects::log_failed_cleanup;
 use tokio::time::Instant;

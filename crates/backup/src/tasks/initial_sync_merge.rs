@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::stream::{self, FuturesUnordered, StreamExt};
+use headwater_daemon_context::work::WorkError;
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::owner::{COMPACTING, Role};
 use headwater_model::{CollectionUuid, Feature, Namespace, limits};
-use headwater_node::work::WorkError;
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::slices::SMALL_COLLECTIONS;
 use headwater_store::sync_store::{Arrived, SliceContent, SliceRef, SyncStore};

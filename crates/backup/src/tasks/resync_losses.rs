@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use headwater_cluster::{HoldCause, ImageRef, Predecessor, ReplicaSet, State, Witness};
+use headwater_daemon_context::work::WorkError;
 use headwater_head::{Head, HeadError, Image};
 use headwater_model::{Namespace, ReplicaSetId, Ts};
-use headwater_node::work::WorkError;
 use headwater_store::objects::StoreError;
 
 use super::expiry_watch::expiry_of;

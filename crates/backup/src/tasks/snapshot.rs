@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use headwater_cluster::timetable::Timetable;
 use headwater_cluster::{Command, Snapshot, State, checkpoints};
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::{Gauge, NextStep, Work, WorkError};
 use headwater_host::Host;
 use headwater_model::{Incarnation, SnapshotId, limits};
-use headwater_node::submit::submit;
-use headwater_node::work::{Gauge, NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headwater_cluster::{Command, ImageRef, State};
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::WorkError;
 use headwater_model::{Feature, Incarnation, Optime, ReplicaSetId};
-use headwater_node::submit::submit;
-use headwater_node::work::WorkError;
 use headwater_store::oplog_store::{OplogSlice, OplogStore};
 use tokio::time::Instant;
 

@@ -21,12 +21,13 @@ use headwater_backup::replica_set::holds::Event;
 use headwater_backup::replica_set::scratch::remove_scratch;
 use headwater_cluster::followers::{Following, Latest, MarkId, Milestone, Promotion, Standing};
 use headwater_cluster::{Restore, RestoreState, Witness};
+use headwater_daemon_context::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_host::Backoff;
 use headwater_model::Ts;
-use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::admin::RestoreRequest;
 use headwater_protocol::error::RequestError;
-use headwater_restorer::{Subject, stored_request, whole_request};
+use headwater_restorable::Subject;
+use headwater_restore_jobs::{stored_request, whole_request};
 use tokio::time::Instant;
 
 use super::Sources;

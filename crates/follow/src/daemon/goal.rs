@@ -9,10 +9,10 @@ use headwater_cluster::followers::Following;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{Hold, HoldCause};
 use headwater_model::{Incarnation, Phase, Ts};
-use headwater_point::plan::{Restorable, restorable};
+use headwater_point_in_time::plan::{Restorable, restorable};
 use headwater_protocol::admin::{At, RestoreRequest};
 use headwater_protocol::error::RequestError;
-use headwater_restorer::{Subject, inventory};
+use headwater_restorable::{Subject, inventory};
 
 use super::Sources;
 use crate::mark::Position;

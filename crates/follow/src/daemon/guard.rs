@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headwater_cluster::State;
+use headwater_daemon_context::context::NodeContext;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_node::context::NodeContext;
 use headwater_restore::load::{Server, Target};
 
 use super::{Likeness, Sources};

@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 
 use headwater_cluster::followers::{FollowCommand, Following, MarkId, Standing};
 use headwater_cluster::{Command, Restore, RestoreState, State, holds};
+use headwater_daemon_context::submit::submit;
 use headwater_model::limits::followers::EVERY_MAX_SECONDS;
 use headwater_model::{DeploymentName, Ts};
-use headwater_node::submit::submit;
-use headwater_point::rules;
+use headwater_point_in_time::rules;
 use headwater_protocol::admin::{
     At, Destination, OtherCollections, RestoreOrder, RestorePlanView, RestoreRequest, RestoreRules, RestoreView,
 };
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::follow::FollowOptions;
-use headwater_restorer::orders::{Orders, ordered_before};
+use headwater_restore_jobs::orders::{Orders, ordered_before};
 
 use super::Sources;
 use super::guard::{Guard, Purpose};

@@ -7,16 +7,16 @@ pub(super) mod point;
 
 use headwater_cluster::followers::{FollowCommand, Following, Latest, Promotion};
 use headwater_cluster::{Command, Restore, RestoreState, State};
+use headwater_daemon_context::error::not_found;
+use headwater_daemon_context::submit::submit;
 use headwater_model::{DeploymentName, Feature, Ts, redact};
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
-use headwater_point::rules;
+use headwater_point_in_time::rules;
 use headwater_protocol::admin::{At, Destination, RestoreOrder, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
-use headwater_restorer::orders::Orders;
-use headwater_restorer::read_back::provenance;
-use headwater_restorer::{stored_request, whole_request};
+use headwater_restore_jobs::orders::Orders;
+use headwater_restore_jobs::read_back::provenance;
+use headwater_restore_jobs::{stored_request, whole_request};
 
 use super::Sources;
 use super::guard::{Guard, Purpose};

@@ -7,9 +7,9 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::followers::{FollowCommand, Following, Milestone, Standing};
 use headwater_cluster::restores::{RestoreProgress, stored_warnings};
 use headwater_cluster::{Command, Restore, RestoreState};
-use headwater_node::submit::submit;
+use headwater_daemon_context::submit::submit;
 use headwater_protocol::error::RequestError;
-use headwater_restorer::{read_back, stored_request};
+use headwater_restore_jobs::{read_back, stored_request};
 use parking_lot::Mutex;
 
 use crate::{Promoted, Watcher};

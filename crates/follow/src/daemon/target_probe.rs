@@ -2,12 +2,12 @@
 
 use headwater_cluster::followers::MarkId;
 use headwater_cluster::{Restore, RestoreState};
+use headwater_daemon_context::reach::{self, Finding, PROBE_TIMEOUT};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, redact};
-use headwater_node::reach::{self, Finding, PROBE_TIMEOUT};
 use headwater_protocol::admin::Destination;
 use headwater_restore::load::Target;
-use headwater_restorer::stored_request;
+use headwater_restore_jobs::stored_request;
 use tokio::time::timeout;
 
 use crate::{FollowError, Standby};

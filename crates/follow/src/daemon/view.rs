@@ -6,7 +6,7 @@ use headwater_model::DeploymentName;
 use headwater_model::limits::followers::USUAL_LATENESS_SECONDS;
 use headwater_protocol::admin::EarlierLoss;
 use headwater_protocol::follow::{FollowerState, FollowerView};
-use headwater_restorer::stored_request;
+use headwater_restore_jobs::stored_request;
 
 /// The followers of a deployment that run or have failed.
 pub fn of_deployment(state: &State, name: &DeploymentName, now_ms: i64) -> Vec<FollowerView> {

@@ -7,7 +7,7 @@ use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
 use bytes::Bytes;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::raw;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use headwater_restore::load::Cursor;
 use headwater_restore::load::batch::{self, Verb};
 use headwater_restore::load::data_collection::DataCollection;

@@ -1,7 +1,7 @@
 //! Changes the definitions and documents of a collection that stays.
 
 use bson::Document;
-use headwater_point::naming::Kind;
+use headwater_point_in_time::naming::Kind;
 use headwater_restore::load::compare::{comparable_index, comparable_options};
 
 use super::Step;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::Namespace;
-use headwater_point::naming::{ASIDE, Item};
+use headwater_point_in_time::naming::{ASIDE, Item};
 
 use super::Step;
 use crate::error::FollowError;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use headwater_head::difference::Prefetch;
 use headwater_model::{CollectionUuid, Ts, limits};
-use headwater_point::expiry::Expiry;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::expiry::Expiry;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{DocumentDiff, Operation};
 

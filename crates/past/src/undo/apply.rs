@@ -6,7 +6,7 @@ use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::{Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
-use headwater_point::naming::{Item, Kind};
+use headwater_point_in_time::naming::{Item, Kind};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, Preference, UndoView};

@@ -19,12 +19,12 @@ use headwater_head::Count;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
-use headwater_point::definitions;
-use headwater_point::expiry::Expiry;
-use headwater_point::materialize::described;
-use headwater_point::naming::Namespaces;
-use headwater_point::routing::is_copy_of_resharding;
-use headwater_point::source::{PointInTimeCollection, PointInTimeView};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::expiry::Expiry;
+use headwater_point_in_time::materialize::described;
+use headwater_point_in_time::naming::Namespaces;
+use headwater_point_in_time::routing::is_copy_of_resharding;
+use headwater_point_in_time::source::{PointInTimeCollection, PointInTimeView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::Operation;
 

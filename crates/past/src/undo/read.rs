@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::Ts;
-use headwater_point::naming::Namespaces;
+use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use super::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};

@@ -4,7 +4,7 @@ use bson::{Bson, RawDocumentBuf, doc};
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::raw;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::batch;
 use headwater_restore::load::batch::Verb;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{Namespace, limits};
-use headwater_point::routing::Table;
-use headwater_point::spool::{Rows, Sorted, Spool, put_part, take_part};
+use headwater_point_in_time::routing::Table;
+use headwater_point_in_time::spool::{Rows, Sorted, Spool, put_part, take_part};
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::batch::{Verb, has_empty_timestamp};
 use headwater_store::blocks::Blocks;

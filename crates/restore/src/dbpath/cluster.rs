@@ -6,7 +6,7 @@ use bson::{Bson, Timestamp, doc};
 use headwater_dbpath::{Seed, derived_id};
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Namespace, Ts};
-use headwater_point::source::SourceError;
+use headwater_point_in_time::source::SourceError;
 use headwater_protocol::admin::ClusterHosts;
 use headwater_protocol::error::RequestError;
 

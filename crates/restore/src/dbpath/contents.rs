@@ -6,9 +6,9 @@ use bson::{Document, RawDocumentBuf, doc};
 use headwater_dbpath::{Definition, Seed};
 use headwater_model::Namespace;
 use headwater_oplog::collection::{SeriesForm, convert_series};
-use headwater_point::definitions;
-use headwater_point::naming::{Chosen, Item, Kind, QUERY_SHAPES};
-use headwater_point::source::{PointInTimeCollection, Source, SourceError};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Chosen, Item, Kind, QUERY_SHAPES};
+use headwater_point_in_time::source::{PointInTimeCollection, Source, SourceError};
 
 use crate::load::features::{Features, Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN, INTERNAL, PARAMETERS, rows};

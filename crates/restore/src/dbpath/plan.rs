@@ -5,10 +5,10 @@ use std::net::Ipv6Addr;
 
 use headwater_dbpath::{foreseen_doubt, servers_for};
 use headwater_model::limits::REPLICA_SET_MEMBERS_MAX;
-use headwater_point::definitions;
-use headwater_point::naming::Chosen;
-use headwater_point::routing::Routing;
-use headwater_point::source::{Source, SourceError};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::Chosen;
+use headwater_point_in_time::routing::Routing;
+use headwater_point_in_time::source::{Source, SourceError};
 use headwater_protocol::admin::{ClusterHosts, RestorePlanView, Topology};
 
 use super::contents::Compatibility;

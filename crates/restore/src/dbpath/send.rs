@@ -10,10 +10,10 @@ use futures::{SinkExt, Stream, StreamExt};
 use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Definition, Seed, term_after};
 use headwater_host::stall::excused;
-use headwater_point::accounts::should_restore;
-use headwater_point::census::{self, Census};
-use headwater_point::naming::{Chosen, Item};
-use headwater_point::source::{Row, Rows, Source, SourceError};
+use headwater_point_in_time::accounts::should_restore;
+use headwater_point_in_time::census::{self, Census};
+use headwater_point_in_time::naming::{Chosen, Item};
+use headwater_point_in_time::source::{Row, Rows, Source, SourceError};
 use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::error::RequestError;
 

@@ -5,8 +5,8 @@ use headwater_dbpath::Error;
 use headwater_dbpath::stream::{Frame, Witness};
 use headwater_model::{Namespace, limits};
 use headwater_oplog::raw::{self, split_document};
-use headwater_point::definitions;
-use headwater_point::naming::BUCKETS;
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::BUCKETS;
 
 use crate::load::data_collection::DataCollection;
 use crate::load::target::is_unreadable;

@@ -3,9 +3,9 @@
 use bson::{RawDocumentBuf, doc};
 use headwater_dbpath::{Definition, Error};
 use headwater_oplog::raw::split_document;
-use headwater_point::definitions;
-use headwater_point::naming::{Chosen, Selection, choose};
-use headwater_point::source::PointInTimeCollection;
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Chosen, Selection, choose};
+use headwater_point_in_time::source::PointInTimeCollection;
 
 use crate::load::{LoadError, Target};
 

@@ -11,8 +11,8 @@ use headwater_dbpath::stream::{Frame, Reader};
 use headwater_dbpath::{Error, Watch};
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::split_document;
-use headwater_point::naming::{Selection, choose};
-use headwater_point::source::{PointInTimeCollection, Row, Rows, Source, SourceError, views};
+use headwater_point_in_time::naming::{Selection, choose};
+use headwater_point_in_time::source::{PointInTimeCollection, Row, Rows, Source, SourceError, views};
 
 use super::server::collection_of;
 use crate::load::{Cursor, LoadError, Observer, Settings, Step, Target, load};

@@ -9,7 +9,7 @@
 
 use crc_fast::CrcAlgorithm;
 use headwater_model::Namespace;
-use headwater_point::naming::{BUCKETS, Item, Kind};
+use headwater_point_in_time::naming::{BUCKETS, Item, Kind};
 
 /// The first four bytes of an archive, as a little-endian number.
 pub(super) const MAGIC: u32 = 0x8199_e26d;

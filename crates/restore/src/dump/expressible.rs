@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document};
-use headwater_point::definitions;
-use headwater_point::naming::{Chosen, Item, Kind};
-use headwater_point::timeseries::{automatic_index, seen_index};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::timeseries::{automatic_index, seen_index};
 
 use crate::load::{index_label, replace_nan_expiry, widen_capped};
 
@@ -173,7 +173,7 @@ fn is_inexpressible(value: &Bson) -> bool {
 mod tests {
     use bson::doc;
     use headwater_model::Namespace;
-    use headwater_point::source::PointInTimeView;
+    use headwater_point_in_time::source::PointInTimeView;
 
     use super::*;
 

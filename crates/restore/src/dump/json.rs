@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bson::{Bson, Document, doc};
 use headwater_oplog::raw;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 
 /// Writes a document.
 pub fn document(out: &mut String, document: &Document) {

@@ -1,8 +1,8 @@
 //! Writes the text of `<collection>.metadata.json`. Pure.
 
 use bson::{Bson, Document};
-use headwater_point::naming::{Item, Kind};
-use headwater_point::timeseries;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::timeseries;
 
 use super::{EntryType, json};
 
@@ -57,7 +57,7 @@ fn index_of_series(buckets: &Document, index: &Document) -> Option<Document> {
 mod tests {
     use bson::doc;
     use headwater_model::{CollectionUuid, Namespace};
-    use headwater_point::source::PointInTimeView;
+    use headwater_point_in_time::source::PointInTimeView;
 
     use super::*;
 

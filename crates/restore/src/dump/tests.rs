@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use headwater_host::Host;
 use headwater_model::Namespace;
-use headwater_point::naming::{Chosen, Selection, choose};
-use headwater_point::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
+use headwater_point_in_time::naming::{Chosen, Selection, choose};
+use headwater_point_in_time::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
 use proptest::prelude::*;
 
 use super::*;

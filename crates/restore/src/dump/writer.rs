@@ -12,10 +12,10 @@ use futures::channel::mpsc;
 use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt, SinkExt, StreamExt, future};
 use headwater_model::{Namespace, limits};
-use headwater_point::accounts::should_restore;
-use headwater_point::census;
-use headwater_point::naming::{Chosen, Item, Kind};
-use headwater_point::source::{Rows, Source};
+use headwater_point_in_time::accounts::should_restore;
+use headwater_point_in_time::census;
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::source::{Rows, Source};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 

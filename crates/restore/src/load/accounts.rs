@@ -12,8 +12,8 @@ use bson::{Bson, Document, RawDocument, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_model::limits::ACCOUNTS_PER_COMMAND;
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::SourceError;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::SourceError;
 
 use super::data_collection::DataCollection;
 use super::target::majority;

@@ -1,7 +1,7 @@
 //! What to do when a target turns a client away, by the cause. Pure.
 
 use headwater_mongo::provider::{Provider, SHARED_TIER_ERROR};
-use headwater_point::naming::BUCKETS;
+use headwater_point_in_time::naming::BUCKETS;
 
 use super::target::code;
 

@@ -4,7 +4,7 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::raw::{self, kind};
-use headwater_point::source::Row;
+use headwater_point_in_time::source::Row;
 
 use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;

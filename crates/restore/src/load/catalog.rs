@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::Item;
+use headwater_point_in_time::naming::Item;
 
 use super::compare::{Differences, comparable_index, comparable_options, differences};
 use super::features::Features;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bson::{Bson, Document};
-use headwater_point::naming::{Item, Kind};
-use headwater_point::timeseries;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::timeseries;
 
 use super::create::{number, portable_index, replace_nan_expiry};
 use super::features::Features;

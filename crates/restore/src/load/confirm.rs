@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::Namespace;
-use headwater_point::naming::Item;
+use headwater_point_in_time::naming::Item;
 
 use super::create::CreatePlan;
 use super::data_collection::DataCollection;

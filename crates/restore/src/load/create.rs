@@ -5,9 +5,9 @@
 
 use bson::{Bson, Document, Uuid, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::PointInTimeCollection;
-use headwater_point::timeseries;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::PointInTimeCollection;
+use headwater_point_in_time::timeseries;
 
 use super::data_collection::DataCollection;
 use super::features::Features;
@@ -167,7 +167,7 @@ pub fn plan_creation(item: &Item, name: &Namespace, features: Features) -> Creat
 pub(crate) fn index_label(index: &Document, to: &Namespace) -> String {
     let name = index
         .get("name")
-        .map(headwater_point::definitions::shown)
+        .map(headwater_point_in_time::definitions::shown)
         .unwrap_or_default();
     format!("index {name} of {to}")
 }

@@ -8,7 +8,7 @@
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{BUCKETS, Item, Kind};
+use headwater_point_in_time::naming::{BUCKETS, Item, Kind};
 use mongodb::error::Error;
 
 use super::create::{self, CreatePlan, without_collation_version};

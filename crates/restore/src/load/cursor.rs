@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_model::Namespace;
-use headwater_point::search::SearchIndex;
+use headwater_point_in_time::search::SearchIndex;
 use headwater_protocol::read_back::CollectionReadBack;
 use serde::{Deserialize, Serialize};
 

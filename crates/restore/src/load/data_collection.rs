@@ -2,7 +2,7 @@
 
 use bson::Document;
 use headwater_model::Namespace;
-use headwater_point::naming::{Item, Kind};
+use headwater_point_in_time::naming::{Item, Kind};
 
 use super::features::Features;
 

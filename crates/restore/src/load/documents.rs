@@ -11,9 +11,9 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::{StreamExt, future, stream};
 use headwater_model::Namespace;
-use headwater_point::census::{self, Census};
-use headwater_point::naming::{Item, Kind};
-use headwater_point::source::{PointInTimeCollection, Row, Rows, SourceError};
+use headwater_point_in_time::census::{self, Census};
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::source::{PointInTimeCollection, Row, Rows, SourceError};
 use headwater_protocol::comparison::ContentDigest;
 use tokio::time::Instant;
 

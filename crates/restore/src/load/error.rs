@@ -1,7 +1,7 @@
 //! Why a load ended early, in messages for people.
 
 use headwater_model::Namespace;
-use headwater_point::source::SourceError;
+use headwater_point_in_time::source::SourceError;
 
 use super::ErrorClass;
 

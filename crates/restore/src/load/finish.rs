@@ -3,9 +3,9 @@
 use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
-use headwater_point::accounts::should_restore;
-use headwater_point::naming::Item;
-use headwater_point::source::all_documents;
+use headwater_point_in_time::accounts::should_restore;
+use headwater_point_in_time::naming::Item;
+use headwater_point_in_time::source::all_documents;
 
 use super::compare::{Differences, comparable_index, comparable_options, differences};
 use super::create::{CreatePlan, index_label};
@@ -120,7 +120,7 @@ impl Load<'_> {
                     self.report_changes(&name, &[changed, added].concat());
                 }
                 None if self.progress.is_left_out(&name) => {}
-                None => missing.extend(stored.get("name").map(headwater_point::definitions::shown)),
+                None => missing.extend(stored.get("name").map(headwater_point_in_time::definitions::shown)),
             }
         }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bson::RawDocumentBuf;
 use bytes::Bytes;
-use headwater_point::naming::{Item, Kind};
+use headwater_point_in_time::naming::{Item, Kind};
 use mongodb::error::Error;
 
 use super::data_collection::DataCollection;

@@ -2,8 +2,8 @@
 
 use bson::doc;
 use headwater_dbpath::Definition;
-use headwater_point::naming::Chosen;
-use headwater_point::routing::Shards;
+use headwater_point_in_time::naming::Chosen;
+use headwater_point_in_time::routing::Shards;
 
 use super::create::plan_creation;
 use super::features::Features;

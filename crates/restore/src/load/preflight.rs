@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{Chosen, Item};
-use headwater_point::search::SearchIndex;
-use headwater_point::source::Source;
+use headwater_point_in_time::naming::{Chosen, Item};
+use headwater_point_in_time::search::SearchIndex;
+use headwater_point_in_time::source::Source;
 
 use super::prepare::{Survey, databases, needs_a_name};
 use super::schedule::schedule;

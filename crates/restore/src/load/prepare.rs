@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bson::{RawDocument, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{ASIDE, Chosen, Item, Kind};
-use headwater_point::source::{Source, SourceError, rows_by_name};
+use headwater_point_in_time::naming::{ASIDE, Chosen, Item, Kind};
+use headwater_point_in_time::source::{Source, SourceError, rows_by_name};
 
 use super::create::number;
 use super::features::{Features, Release, release};

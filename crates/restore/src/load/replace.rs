@@ -9,7 +9,7 @@
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{Item, Kind};
+use headwater_point_in_time::naming::{Item, Kind};
 
 use super::create::{self, CreatePlan};
 use super::create_items::{NO_COLLECTION, already_exists};

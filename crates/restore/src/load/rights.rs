@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::{Bson, Document};
 use headwater_model::Namespace;
 use headwater_mongo::provider::Provider;
-use headwater_point::naming::{BUCKETS, Item, Kind};
+use headwater_point_in_time::naming::{BUCKETS, Item, Kind};
 
 use super::create::CreatePlan;
 use super::{LoadError, advice};

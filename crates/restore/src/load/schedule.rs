@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::owner::Role;
 use headwater_model::{Namespace, readable};
-use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
+use headwater_point_in_time::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 use super::create::{CreatePlan, plan_creation};
 use super::prepare::Survey;
@@ -311,7 +311,10 @@ mod tests {
     #[test]
     fn a_temporary_name_fits_whatever_the_length_of_its_own() {
         let name = |length| temporary_name(&Namespace::new("d".repeat(63), "c".repeat(length)));
-        assert!((1..=191).all(|length| name(length).to_string().len() + headwater_point::naming::BUCKETS.len() <= 255));
+        assert!(
+            (1..=191)
+                .all(|length| name(length).to_string().len() + headwater_point_in_time::naming::BUCKETS.len() <= 255)
+        );
         assert_ne!(name(190), name(191));
     }
 }

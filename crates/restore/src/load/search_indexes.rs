@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use headwater_model::{Namespace, limits};
-use headwater_point::naming::Chosen;
-use headwater_point::search::SearchIndex;
+use headwater_point_in_time::naming::Chosen;
+use headwater_point_in_time::search::SearchIndex;
 use tokio::time::Instant;
 
 use super::prepare::Survey;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
-use headwater_point::definitions;
-use headwater_point::naming::{Chosen, Item, Kind, QUERY_SHAPES};
-use headwater_point::source::{Source, SourceError, all_documents};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::naming::{Chosen, Item, Kind, QUERY_SHAPES};
+use headwater_point_in_time::source::{Source, SourceError, all_documents};
 
 use super::create::number;
 use super::documents::first_write_error;

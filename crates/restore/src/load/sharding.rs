@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
-use headwater_point::naming::{Item, Kind};
-use headwater_point::routing::Sharding;
+use headwater_point_in_time::naming::{Item, Kind};
+use headwater_point_in_time::routing::Sharding;
 
 use super::create::{CreatePlan, index_label};
 use super::error::list_some;
@@ -195,7 +195,7 @@ impl Load<'_> {
 
 #[cfg(test)]
 mod tests {
-    use headwater_point::routing::ShardKey;
+    use headwater_point_in_time::routing::ShardKey;
 
     use super::*;
     use crate::load::create::plan_creation;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
-use headwater_point::naming::Item;
-use headwater_point::routing::ShardKey;
-use headwater_point::source::{PointInTimeCollection, SourceError};
+use headwater_point_in_time::naming::Item;
+use headwater_point_in_time::routing::ShardKey;
+use headwater_point_in_time::source::{PointInTimeCollection, SourceError};
 use mongodb::error::Error;
 use tokio::time::Instant;
 

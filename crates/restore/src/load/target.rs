@@ -19,7 +19,7 @@ use headwater_host::TargetTransport;
 use headwater_model::{DeploymentName, Namespace};
 use headwater_mongo::message;
 use headwater_mongo::provider::Provider;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
 use mongodb::{Client, Cursor};

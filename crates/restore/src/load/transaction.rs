@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bson::{Document, RawDocumentBuf, rawdoc};
 use headwater_host::TargetTransport;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use mongodb::ClientSession;
 use mongodb::error::Error;
 use mongodb::options::{Acknowledgment, ReadConcern, ReadPreference, WriteConcern};

@@ -3,7 +3,7 @@
 use bson::{Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_host::{Host, TargetTransport};
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 use mongodb::error::{Error, ErrorKind};
 
 use super::Target;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use headwater_model::CollectionUuid;
 use headwater_oplog::key::DocumentKey;
-use headwater_point::source::{Source, SourceError, shown_id};
+use headwater_point_in_time::source::{Source, SourceError, shown_id};
 use headwater_protocol::comparison::{ContentDigest, Layout};
 
 use super::{fingerprint, fold};

@@ -1,10 +1,10 @@
 //! Divides the plan of a cluster among its members, for running servers and for data directories alike. Pure.
 
 use headwater_model::ids::CONFIG_SHARD;
-use headwater_point::naming::{Chosen, Item, Kind};
-use headwater_point::routing::Owned;
-use headwater_point::routing::catalog::Catalog;
-use headwater_point::source::Source;
+use headwater_point_in_time::naming::{Chosen, Item, Kind};
+use headwater_point_in_time::routing::Owned;
+use headwater_point_in_time::routing::catalog::Catalog;
+use headwater_point_in_time::source::Source;
 
 /// The backup of the old cluster.
 pub struct OldCluster {

@@ -9,10 +9,10 @@ use async_trait::async_trait;
 use bson::Document;
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_point::definitions;
-use headwater_point::routing::catalog::Catalog;
-use headwater_point::routing::{is_copy_of_resharding, uuid_in};
-use headwater_point::source::{Row, Rows, Source, SourceError, rows_by_name};
+use headwater_point_in_time::definitions;
+use headwater_point_in_time::routing::catalog::Catalog;
+use headwater_point_in_time::routing::{is_copy_of_resharding, uuid_in};
+use headwater_point_in_time::source::{Row, Rows, Source, SourceError, rows_by_name};
 use parking_lot::Mutex;
 
 use super::Members;

@@ -6,7 +6,7 @@ use bson::doc;
 use futures::channel::mpsc;
 use futures::{StreamExt, TryStreamExt};
 use headwater_model::Namespace;
-use headwater_point::source::{InMemoryCollections, PointInTimeCollection};
+use headwater_point_in_time::source::{InMemoryCollections, PointInTimeCollection};
 use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::error::RequestError;
 use headwater_restore::dbpath::Sender;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bson::{Document, doc};
 use headwater_model::Namespace;
-use headwater_point::source::InMemoryCollections;
+use headwater_point_in_time::source::InMemoryCollections;
 use headwater_restore::load::{Cursor, LoadError, Observer, Step, Target, load};
 
 use crate::mongod::{Mongod, held};

@@ -4,7 +4,7 @@ use bson::{Bson, Document, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_point::source::{InMemoryCollections, PointInTimeCollection};
+use headwater_point_in_time::source::{InMemoryCollections, PointInTimeCollection};
 use headwater_testkit::{MongodSpec, ReplicaSet, ReplicaSetSpec};
 use mongodb::Client;
 

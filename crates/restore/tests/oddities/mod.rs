@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
-use headwater_point::source::InMemoryCollections;
+use headwater_point_in_time::source::InMemoryCollections;
 use headwater_restore::load::{Cursor, LoadError, Target, load, predict_errors};
 use mongodb::Client;
 

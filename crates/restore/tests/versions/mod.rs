@@ -5,7 +5,7 @@ use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
-use headwater_point::source::InMemoryCollections;
+use headwater_point_in_time::source::InMemoryCollections;
 use headwater_restore::load::{LoadError, Settings, Target, predict_errors};
 
 use crate::mongod::Mongod;

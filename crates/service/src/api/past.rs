@@ -5,7 +5,7 @@ use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, ScanRequest, VersionsRequest,
 };
 use headwater_protocol::undo::UndoRequest;
-use headwater_restorer::pipe::ArchiveStream;
+use headwater_restore_jobs::pipe::ArchiveStream;
 
 use crate::access::Authorized;
 use crate::archive::{Archive, streaming_response};

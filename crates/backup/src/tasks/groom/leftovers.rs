@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use headwater_cluster::history::{DisagreementKind, StoreName};
 use headwater_cluster::{ReplicaSet, State, retention};
+use headwater_daemon_context::history;
+use headwater_daemon_context::work::WorkError;
 use headwater_model::{Feature, Incarnation, Phase, ReplicaSetId, Ts};
-use headwater_node::history;
-use headwater_node::work::WorkError;
 use headwater_store::images::ImageListing;
 use headwater_store::layout::images::{epoch_of, position_of};
 use headwater_store::objects::{StoreError, unless_immutable};

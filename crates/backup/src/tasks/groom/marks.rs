@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::{ImageRef, retention};
+use headwater_daemon_context::read_damage::suspect;
+use headwater_daemon_context::work::WorkError;
 use headwater_head::live_blocks::{LiveBlockMarker, visit};
 use headwater_head::{HeadError, Image};
 use headwater_model::{BlockId, Feature, limits};
-use headwater_node::read_damage::suspect;
-use headwater_node::work::WorkError;
 use headwater_store::objects::StoreError;
 use headwater_store::pack::groom::LiveBlockScan;
 use headwater_store::saved_listing::Extent;

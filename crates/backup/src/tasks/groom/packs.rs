@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
 use headwater_cluster::{Command, GroomReport, ReplicaSet};
+use headwater_daemon_context::history::require_agreement;
+use headwater_daemon_context::submit::submit;
+use headwater_daemon_context::work::WorkError;
 use headwater_model::{Feature, Phase, Ts, limits};
-use headwater_node::history::require_agreement;
-use headwater_node::submit::submit;
-use headwater_node::work::WorkError;
 use headwater_store::pack::groom::{self, GroomPlan, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 

@@ -6,8 +6,8 @@
 //! reads of leaves, which this count does not make.
 
 use headwater_cluster::GroomReport;
+use headwater_daemon_context::settings::GroomRules;
 use headwater_model::readable::{bytes, seconds};
-use headwater_node::settings::GroomRules;
 
 /// The rest between two grooms of a full store. The backup stands still, and a snapshot may have expired meanwhile.
 const FULL_REST_MS: i64 = 300_000;

@@ -2,8 +2,8 @@
 
 use bson::raw::cstr;
 use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
+use headwater_daemon_context::settings::Tuning;
 use headwater_model::{Level, Phase};
-use headwater_node::settings::Tuning;
 use headwater_protocol::agent::SyncEnd;
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;

@@ -9,9 +9,10 @@ use headwater_cluster::followers::{Following, age_s};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::{At, Behind, EarlierLoss, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restorer::orders::Orders;
-use headwater_restorer::present::Present;
-use headwater_restorer::{Subject, plan_point};
+use headwater_restorable::Subject;
+use headwater_restorable::present::Present;
+use headwater_restore_jobs::orders::Orders;
+use headwater_restore_jobs::plan_point;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::daemon::Sources;

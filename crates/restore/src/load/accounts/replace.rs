@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bson::{Bson, Document, doc};
 use bytes::Bytes;
-use headwater_point::definitions;
+use headwater_point_in_time::definitions;
 
 use super::{DATABASE, per_command};
 use crate::load::target::{error_code, majority};

@@ -1,0 +1,184 @@
+//! The instants of a sharded cluster that its timeline does not offer, although every member has them.
+//!
+//! An instant inside a rename or a drop needs the oplog of all members since that operation began. If the backup of a member begins
+//! in the middle of it, after a resync or a gap, the cluster is restorable again when the operation has ended.
+//!
+//! For example, a rename runs from 10 to 14, and the backup of one shard begins at 12. Then 12 and 13 are hidden, and the
+//! timeline *resumes* at 14.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::{Ts, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_point_in_time::routing::history::{Change, Step, Watched};
+use headwater_point_in_time::routing::operations::Operation;
+use headwater_protocol::admin::{At, Range, TimelineRange};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+
+use super::history::steps;
+use super::materialize::definitions_at;
+use super::plan::plan_at;
+use super::shared::intersect;
+
+/// Removes the instants that the header describes from the ranges of a `whole` cluster. `members` has each restorable range of
+/// each member, with that member's backup.
+pub async fn remove_unresolvable(
+    mut whole: Vec<Range>,
+    config: &ReplicaSetContext,
+    members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
+) -> Result<Vec<Range>, RequestError> {
+    let state = config.ctx.control.state();
+    // A checkpoint has waited for all operations, unless it says otherwise.
+    let snapshots = state.snapshots_of(&config.id).map(|(_, snapshot)| snapshot);
+    let clean_checkpoints: BTreeSet<Ts> = snapshots
+        .filter(|snapshot| snapshot.possibly_inconsistent.is_none())
+        .filter_map(|snapshot| snapshot.checkpoint)
+        .collect();
+
+    let begins: BTreeSet<Ts> = members.iter().map(|(member, _)| member.range.from.into()).collect();
+    for begin in begins.difference(&clean_checkpoints).copied() {
+        let contains_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
+        let Some(until) = whole
+            .iter()
+            .find(|range| contains_begin(range))
+            .map(|range| Ts::from(range.to))
+        else {
+            continue;
+        };
+
+        let key = (config.repository.replica_set().clone(), begin);
+        let resumes = match config.ctx.eras.resumption(&key) {
+            Some(cached) => cached,
+            None => {
+                let (resumes, is_final) = resumption(members, begin, until).await?;
+                if is_final && resumes <= until {
+                    config.ctx.eras.keep_resumption(key, resumes);
+                }
+                resumes
+            }
+        };
+
+        if resumes > begin {
+            let range = |from: Ts, to: Ts| Range {
+                from: from.into(),
+                to: to.into(),
+            };
+            let outside = [
+                range(Ts::ZERO, Ts(begin.0.saturating_sub(1))),
+                range(resumes.min(Ts(until.0 + 1)), Ts::MAX),
+            ];
+            whole = intersect(&whole, &outside);
+        }
+    }
+    Ok(whole)
+}
+
+/// When the operations that are in progress at `begin` have ended on all members, and whether that result may be cached.
+async fn resumption(
+    members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
+    begin: Ts,
+    until: Ts,
+) -> Result<(Ts, bool), RequestError> {
+    let mut resumes = begin;
+    let mut is_final = until >= horizon(begin);
+    for (member, set) in members {
+        if begin < Ts::from(member.range.from) || Ts::from(member.range.to) < begin {
+            continue;
+        }
+        match operations_end(set, begin, until.min(member.range.to.into())).await {
+            Ok(end) => resumes = resumes.max(end),
+            Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
+            // Damage or an expired image must not fail the timeline: a restore reports the damage, and the range of an
+            // expired image disappears. The result lacks this member, so it is not cached.
+            Err(_) => is_final = false,
+        }
+    }
+    Ok((resumes, is_final))
+}
+
+/// The position by which an operation that is in progress at `begin` is expected to show in the oplog.
+fn horizon(begin: Ts) -> Ts {
+    Ts::new(begin.seconds().saturating_add(limits::OPERATION_SHOWS_WITHIN_S), 0)
+}
+
+/// When the operations end that a member coordinates at `begin`: `begin` itself if there are none, and [`Ts::MAX`] if one has not
+/// ended by `until`.
+async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result<Ts, RequestError> {
+    let plan = plan_at(set, &At::Position(begin.into())).await?;
+    let operations = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
+    let running_keys = || operations.iter().map(|operation| operation.key.clone());
+
+    // Read the oplog up to the horizon first, and the rest only if an operation still runs there.
+    let near = until.min(horizon(begin));
+    match end_of(running_keys(), &steps(set, &plan.base, near).await?, begin) {
+        Ts::MAX if near < until => Ok(end_of(running_keys(), &steps(set, &plan.base, until).await?, begin)),
+        end => Ok(end),
+    }
+}
+
+/// Computes [`operations_end`] from the steps of the member. A backup may not be allowed to read the list of operations, so one
+/// that began before the initial sync shows only by a later step. Pure.
+fn end_of(known: impl Iterator<Item = DocumentKey>, steps: &[Step], begin: Ts) -> Ts {
+    // The end of each operation: `Ts::MAX` while it runs, and `None` if it began later or needs no history.
+    let mut ends: BTreeMap<DocumentKey, Option<Ts>> = known.map(|key| (key, Some(Ts::MAX))).collect();
+    for step in steps
+        .iter()
+        .filter(|step| step.at > begin && step.watched() == Some(Watched::Operations))
+    {
+        let (Change::Inserted(_, key) | Change::Updated(_, key) | Change::Deleted(_, key)) = &step.change else {
+            continue;
+        };
+        let end = ends.entry(key.clone()).or_insert_with(|| {
+            let was_running = !matches!(step.change, Change::Inserted(..));
+            (was_running && Operation::of_key(key).is_none_or(|operation| operation.needs_history())).then_some(Ts::MAX)
+        });
+        if *end == Some(Ts::MAX) && matches!(step.change, Change::Deleted(..)) {
+            *end = Some(step.at);
+        }
+    }
+    ends.into_values().flatten().max().unwrap_or(begin)
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+
+    use super::*;
+
+    #[test]
+    fn only_operations_that_ran_at_the_begin_and_need_a_history_count() {
+        let key = |kind: &str| {
+            let document = rawdoc! { "_id": { "namespace": "d.c", "operationType": kind } };
+            DocumentKey::of_document(document.as_bytes()).unwrap()
+        };
+        type Made = fn(Watched, DocumentKey) -> Change;
+        let (inserted, updated, deleted): (Made, Made, Made) = (Change::Inserted, Change::Updated, Change::Deleted);
+        let (drop, resharding) = ("dropCollection_V2", "reshardCollection");
+        for (known, steps, end) in [
+            (None, vec![], Ts(10)),
+            (Some(drop), vec![], Ts::MAX),
+            (
+                Some(drop),
+                vec![(12, deleted, drop), (13, inserted, drop), (14, deleted, drop)],
+                Ts(12),
+            ),
+            (None, vec![(11, updated, drop)], Ts::MAX),
+            (None, vec![(11, updated, drop), (15, deleted, drop)], Ts(15)),
+            (
+                None,
+                vec![(9, deleted, drop), (11, inserted, drop), (15, deleted, drop)],
+                Ts(10),
+            ),
+            (None, vec![(15, deleted, resharding)], Ts(10)),
+        ] {
+            let step = |(at, change, kind): &(u64, Made, &str)| Step {
+                at: Ts(*at),
+                change: change(Watched::Operations, key(kind)),
+            };
+            let steps: Vec<Step> = steps.iter().map(step).collect();
+            assert_eq!(end_of(known.map(key).into_iter(), &steps, Ts(10)), end, "{steps:?}");
+        }
+    }
+}

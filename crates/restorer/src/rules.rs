@@ -1,5 +1,0 @@
-//! What a daemon adds to the rules of `headwater_point`: their trial in a plan, a place for long ones, and the target's verdict.
-
-pub(crate) mod long;
-pub(crate) mod plan;
-pub(crate) mod validators;
