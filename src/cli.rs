@@ -1,64 +1,15 @@
-//! The command line: its commands and options. Each command has its own file.
+//! The command line: it parses the arguments, and runs one of the [`commands`]. [`support`] has what they share.
 
-mod access;
-mod advice;
-mod agent;
-mod alerts;
-mod apply;
-mod audit_log;
-mod build_indexes;
-mod cluster;
-mod complete;
+pub(crate) mod commands;
 #[cfg(test)]
 mod conventions;
-pub(crate) mod daemon;
-mod deployment;
-mod deployment_name;
-mod doctor;
-mod examples;
-mod explain;
-mod follower;
-mod from_store;
-mod global;
-mod groom;
-mod groups;
-mod guesses;
-mod hold;
 #[cfg(test)]
 mod interfaces;
-mod key;
-mod login;
-mod losses;
-mod man_pages;
-mod mongod;
-mod options;
-mod past;
-mod preview;
-mod progress;
-mod promote;
-mod quickstart;
-mod restore;
-mod restores;
-mod runbook;
-mod schedule;
-mod snapshot;
-mod snapshot_id;
-mod status;
-mod store;
-mod support;
+pub(crate) mod support;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod texts;
-mod timeline;
-mod trash;
-pub(crate) mod typed;
-mod typed_time;
-mod uri;
-mod usage_error;
-mod verify;
-mod waiting;
-mod weakening;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -74,7 +25,14 @@ use jiff::tz::TimeZone;
 use crate::output::advice::Invocation;
 use crate::output::{Format, terminal};
 use crate::runtime::on_runtime;
-use global::Global;
+use commands::{
+    access, agent, alerts, apply, build_indexes, cluster, daemon, deployment, doctor, explain, groom, hold, key, login,
+    past, promote, quickstart, restore, restores, schedule, snapshot, status, store, timeline, trash, verify,
+};
+use support::global::Global;
+use support::{
+    advice, complete, deployment_name, examples, from_store, groups, man_pages, options, typed, usage_error,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -195,7 +153,7 @@ enum Command {
     Doctor(doctor::Doctor),
     /// Collect information for a bug report
     #[command(subcommand)]
-    Support(support::Support),
+    Support(commands::support::Support),
     /// Write the man pages, for packages
     #[command(hide = true)]
     ManPages {
@@ -311,7 +269,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Completions { shell } => completions(shell),
         Command::ManPages { dir } => man_pages::write(Cli::definition(), &dir),
         Command::Doctor(doctor) => on_runtime(doctor.run(global)),
-        Command::Support(support::Support::Bundle(bundle)) => on_runtime(bundle.run(global)),
+        Command::Support(commands::support::Support::Bundle(bundle)) => on_runtime(bundle.run(global)),
         Command::Quickstart(quickstart) => on_runtime(quickstart.run(global)),
         Command::Daemon(daemon) => on_runtime(daemon.run(global)),
         Command::Agent(agent) => on_runtime(agent.run(global)),

@@ -8,7 +8,7 @@ use headwater_model::Parallelism;
 use headwater_model::parallelism::BYTES_PER_CORE;
 use headwater_protocol::diagnosis::Diagnosis;
 
-use crate::cli::daemon::resolve_from_sources;
+use crate::cli::commands::daemon::resolve_from_sources;
 use crate::output::{bytes, counted};
 
 /// The parallelism of a daemon, or of a command that reads the store itself.

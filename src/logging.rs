@@ -67,7 +67,8 @@ fn colours() -> bool {
 
 /// Targets of earlier releases, with those that have their code now. A filter matches the beginning of a target, so
 /// `headwater_restore` also selected `headwater_restorer`.
-const FORMER_TARGETS: [(&str, &[&str]); 11] = [
+const FORMER_TARGETS: [(&str, &[&str]); 12] = [
+    ("headwater::cli::daemon", &["headwater::cli::commands::daemon"]),
     ("headwater_actors", &["headwater_api", "headwater_backup"]),
     ("headwater_api", &["headwater_reader"]),
     (
@@ -111,14 +112,12 @@ fn expand_former_targets(filter: &str) -> String {
 fn successors_of(filter: &str) -> Vec<String> {
     let mut successors = Vec::new();
     for directive in filter.split(',').map(str::trim) {
-        let target = directive.split([':', '=', '[']).next().unwrap_or_default();
-        let rest = &directive[target.len()..];
-        let moved = FORMER_TARGETS.iter().filter(|(former, _)| *former == target);
-        successors.extend(
-            moved
-                .flat_map(|(_, later)| *later)
-                .map(|later| format!("{later}{rest}")),
-        );
+        for (former, later) in FORMER_TARGETS {
+            let rest = directive.strip_prefix(former);
+            if let Some(rest) = rest.filter(|rest| rest.is_empty() || rest.starts_with([':', '=', '['])) {
+                successors.extend(later.iter().map(|target| format!("{target}{rest}")));
+            }
+        }
     }
     successors
 }
@@ -139,6 +138,7 @@ mod tests {
             ("info,headwater_actors=debug", "headwater_actors::tree"),
             ("info,headwater_actors=debug", "headwater_past_reads::answer"),
             ("info,headwater_actors=debug", "headwater_restorable::plan"),
+            ("headwater::cli::daemon=debug", "headwater::cli::commands::daemon"),
             ("headwater_backup", "headwater_second_copy"),
             ("headwater_restore", "headwater_point_in_time::plan"),
             ("headwater_restore", "headwater_restorable::plan"),

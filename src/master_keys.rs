@@ -19,7 +19,8 @@ use headwater_host::real::read_text;
 use headwater_model::{MasterKeyId, written};
 use headwater_store::sealed::{KeyError, Keyring, MasterKey, MasterKeys, Secret, key_file};
 
-use crate::cli::{daemon, typed};
+use crate::cli::commands::daemon;
+use crate::cli::support::typed;
 
 /// How long the command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);

@@ -12,7 +12,7 @@ use headwater_model::retention::{Floor, PERIODS, Period};
 use headwater_model::store_uri::S3Store;
 use serde_json::json;
 
-use crate::cli::typed;
+use crate::cli::support::typed;
 
 /// The name of the kit's settings file.
 pub const SETTINGS: &str = "recovery.yaml";

@@ -4,7 +4,7 @@ use headwater_model::Ts;
 use headwater_protocol::admin::Position;
 use jiff::{Timestamp, ZonedDateTime};
 
-/// The time by this machine's clock, in its time zone. `cli::typed_time` corrects a time such as `-15m` by the source's clock.
+/// The time by this machine's clock, in its time zone. `cli::support::typed_time` corrects a time such as `-15m` by the source's clock.
 pub fn now() -> ZonedDateTime {
     ZonedDateTime::now()
 }

@@ -15,8 +15,8 @@ const PRODUCT: [&str; 5] = ["src", "actors", "cluster", "config", "crates"];
 const DESCRIPTIONS: [&str; 4] = [
     "config/src/keys.rs",
     "crates/client/src/exit.rs",
-    "src/cli/explain.rs",
-    "src/cli/guesses.rs",
+    "src/cli/commands/explain.rs",
+    "src/cli/support/guesses.rs",
 ];
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 

@@ -1,0 +1,30 @@
+//! The commands. Each has its own file, with its options and its output.
+
+pub(super) mod access;
+pub(super) mod agent;
+pub(super) mod alerts;
+pub(super) mod apply;
+pub(super) mod audit_log;
+pub(super) mod build_indexes;
+pub(super) mod cluster;
+pub(crate) mod daemon;
+pub(super) mod deployment;
+pub(super) mod doctor;
+pub(super) mod explain;
+pub(super) mod groom;
+pub(super) mod hold;
+pub(super) mod key;
+pub(super) mod login;
+pub(super) mod past;
+pub(super) mod promote;
+pub(super) mod quickstart;
+pub(super) mod restore;
+pub(super) mod restores;
+pub(super) mod schedule;
+pub(super) mod snapshot;
+pub(super) mod status;
+pub(super) mod store;
+pub(super) mod support;
+pub(super) mod timeline;
+pub(super) mod trash;
+pub(super) mod verify;
