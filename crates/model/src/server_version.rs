@@ -1,7 +1,31 @@
-//! The versions of MongoDB that this release supports as sources, and how far each was tested. `docs/reference/versions.md` has
-//! the same table for users, with what was run.
+//! The versions of MongoDB: their one parser, which of them this release supports as sources, and how far each was tested.
+//! `docs/reference/versions.md` has the same table for users, with what was run.
 
 use Support::{FromSourceCode, Tested, Unknown};
+
+/// The version of a server, or its feature compatibility version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServerVersion {
+    /// 6 of 6.0.5
+    pub major: u32,
+    /// 0 of 6.0.5
+    pub minor: u32,
+    /// 5 of 6.0.5. A feature compatibility version has none.
+    pub patch: Option<u32>,
+}
+
+impl ServerVersion {
+    /// Reads a version such as `6.0.5`, `8.0.4-rc1` or `9.0`. A suffix is ignored.
+    pub fn parse(text: &str) -> Option<ServerVersion> {
+        let without_suffix = text.split(['-', '+']).next()?;
+        let mut numbers = without_suffix.split('.').map(|number| number.parse().ok());
+        Some(ServerVersion {
+            major: numbers.next()??,
+            minor: numbers.next()??,
+            patch: numbers.next().flatten(),
+        })
+    }
+}
 
 /// How it is known that a series of MongoDB is supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,14 +74,28 @@ pub fn support(version: &str, is_sharded: bool) -> Option<Support> {
     })
 }
 
-fn series(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.split(['.', '-', '+']).map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+/// The first two numbers of a version such as `8.0.23` or `9.0`.
+pub fn series(version: &str) -> Option<(u32, u32)> {
+    ServerVersion::parse(version).map(|version| (version.major, version.minor))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_version_has_two_or_three_numbers_and_any_suffix() {
+        let numbers = |text| ServerVersion::parse(text).map(|version| (version.major, version.minor, version.patch));
+        for text in ["8.0.14", "8.0.14-rc1", "8.0.14+ent", "8.0.14-5.1"] {
+            assert_eq!(numbers(text), Some((8, 0, Some(14))), "{text}");
+        }
+        for text in ["9.0", "9.0-rc0", "9.0-1"] {
+            assert_eq!(numbers(text), Some((9, 0, None)), "{text}");
+        }
+        for text in ["", "6", "6.x.5", "v6.0.5", "unknown"] {
+            assert_eq!(numbers(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn a_version_has_the_mark_of_its_series() {

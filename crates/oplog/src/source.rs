@@ -10,6 +10,7 @@
 //! | are updates in a user's `applyOps` upserts | the release: not from 8.1 on | the feature compatibility version |
 
 use headwater_model::CollectionUuid;
+use headwater_model::server_version::series;
 
 use crate::entry::{Entry, Op};
 use crate::raw;
@@ -35,11 +36,8 @@ impl Compatibility {
         if text("_id") != Some(Self::ID) {
             return None;
         }
-        let (major, minor) = text("version")?.split_once('.')?;
-        Some(Compatibility {
-            major: major.parse().ok()?,
-            minor: minor.parse().ok()?,
-        })
+        let (major, minor) = series(text("version")?)?;
+        Some(Compatibility { major, minor })
     }
 }
 

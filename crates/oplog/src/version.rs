@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use headwater_model::server_version::ServerVersion;
+
 /// A server version, as in `buildInfo.version`. Anything after the three numbers is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceVersion {
@@ -23,10 +25,12 @@ impl FromStr for SourceVersion {
     type Err = InvalidVersion;
 
     fn from_str(text: &str) -> Result<Self, InvalidVersion> {
-        let numbers = text.split(['-', '+']).next().unwrap_or_default();
-        let mut parts = numbers.split('.').map(|part| part.parse::<u32>());
-        match (parts.next(), parts.next(), parts.next()) {
-            (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) => Ok(SourceVersion { major, minor, patch }),
+        match ServerVersion::parse(text) {
+            Some(ServerVersion {
+                major,
+                minor,
+                patch: Some(patch),
+            }) => Ok(SourceVersion { major, minor, patch }),
             _ => Err(InvalidVersion(text.to_owned())),
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::Subdirectories;
+use headwater_model::server_version::series;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -64,8 +65,9 @@ impl Mongod {
             .await
             .map_err(|error| unusable(&error.to_string()))?;
         let output = String::from_utf8_lossy(&output.stdout);
-        let (_, version) = output
+        let (major, minor) = output
             .split_once("db version v")
+            .and_then(|(_, version)| series(version))
             .ok_or_else(|| unusable("it does not report a MongoDB version"))?;
 
         let directory = tempfile::Builder::new()
@@ -87,7 +89,7 @@ impl Mongod {
 
         Ok(Mongod {
             cleaner: cleaner.map_err(|error| file_error("run", Path::new("sh"), &error))?,
-            release: version.split('.').take(2).collect::<Vec<_>>().join("."),
+            release: format!("{major}.{minor}"),
             program,
             server: None,
             directory,

@@ -8,6 +8,7 @@ use bson::raw::cstr;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
+use headwater_model::server_version::series;
 use headwater_mongo::shard_identity;
 
 use super::batch::Batches;
@@ -197,10 +198,9 @@ impl Member {
 /// The first version that stores time series under the name that their users gave them, and reads them with `rawData`.
 const RAW_DATA_SINCE: (u32, u32) = (8, 3);
 
-/// The first two numbers of a server version; 0 for one that is missing.
+/// The first two numbers of a server version. Text that is no version counts as older than all.
 pub fn major_minor(server_version: &str) -> (u32, u32) {
-    let mut numbers = server_version.split('.').map(|number| number.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+    series(server_version).unwrap_or_default()
 }
 
 /// Commands to which MongoDB 8.0 and later apply the cluster parameter `defaultMaxTimeMS`, if they name no limit. It is

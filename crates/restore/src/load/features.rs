@@ -4,6 +4,7 @@
 
 use bson::{Bson, Document};
 use headwater_model::Namespace;
+use headwater_model::server_version::{ServerVersion, series};
 
 use super::create::number;
 use super::target::TargetInfo;
@@ -16,8 +17,7 @@ const NEWEST_TESTED: Release = (8, 3);
 
 /// Reads the release from a version such as `6.0.5`.
 pub(crate) fn release(version: &str) -> Option<Release> {
-    let mut parts = version.split('.');
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    series(version)
 }
 
 /// What a target accepts.
@@ -37,11 +37,7 @@ impl Features {
         // Every server reports its version. Without one, only what the oldest servers know is sent.
         let program = release(&target.version).unwrap_or_default();
         let compatibility = release(&target.fcv).unwrap_or(program);
-        let patch = target
-            .version
-            .split(['.', '-'])
-            .nth(2)
-            .and_then(|patch| patch.parse().ok());
+        let patch = ServerVersion::parse(&target.version).and_then(|version| version.patch);
         Features {
             program,
             compatibility,

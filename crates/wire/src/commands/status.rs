@@ -2,6 +2,7 @@
 
 use bson::{DateTime, RawArrayBuf, RawDocumentBuf, rawdoc};
 use headwater_model::limits;
+use headwater_model::server_version::ServerVersion;
 use headwater_query::REAL_SERVER;
 use serde_json::json;
 
@@ -11,8 +12,8 @@ use crate::server::Server;
 
 /// The numbers of the source's version.
 pub fn version(server: &Server) -> [i32; 3] {
-    let mut parts = server.remote.catalog.version.split(['.', '-']);
-    [(); 3].map(|()| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
+    let version = ServerVersion::parse(&server.remote.catalog.version).unwrap_or_default();
+    [version.major, version.minor, version.patch.unwrap_or(0)].map(|number| i32::try_from(number).unwrap_or(0))
 }
 
 /// The wire version of the source's major release.
