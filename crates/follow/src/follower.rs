@@ -177,7 +177,7 @@ impl Follower {
         if self.at() == Some(goal) && self.mark().to.is_none() {
             return Ok(());
         }
-        self.step(subject, goal, judge).boxed().await
+        self.finish_or_begin_step(subject, goal, judge).boxed().await
     }
 
     pub(crate) fn points<'a>(&'a self, subject: &'a Subject) -> Points<'a> {
@@ -188,7 +188,12 @@ impl Follower {
         }
     }
 
-    pub(crate) async fn step(&mut self, subject: &Subject, goal: Ts, judge: Option<&Judge>) -> Result<(), FollowError> {
+    pub(crate) async fn finish_or_begin_step(
+        &mut self,
+        subject: &Subject,
+        goal: Ts,
+        judge: Option<&Judge>,
+    ) -> Result<(), FollowError> {
         self.watcher.doing("reading the backup");
         self.limit_memory(subject).boxed().await?;
         if self.point.is_none()
@@ -207,7 +212,7 @@ impl Follower {
 
         let to = self.points(subject).towards(self.point.as_ref(), goal).boxed().await?;
         let to = self.judged(subject, to, judge).boxed().await?;
-        self.move_to(subject, &to, &[], Attempt::First).boxed().await?;
+        self.attempt_step(subject, &to, &[], Attempt::First).boxed().await?;
         self.point = Some(to);
         Ok(())
     }
@@ -265,7 +270,11 @@ impl Follower {
         // The open step may build an index for hours, which a promotion to an earlier point would only drop.
         let is_needless = can_abandon && goal < open.ts && self.mark().phase == Phase::Promoting;
         if !is_needless {
-            match self.move_to(subject, &end, &abandoned, Attempt::Repeated).boxed().await {
+            match self
+                .attempt_step(subject, &end, &abandoned, Attempt::Repeated)
+                .boxed()
+                .await
+            {
                 Ok(()) => {
                     self.point = Some(end);
                     return Ok(true);
@@ -290,7 +299,11 @@ impl Follower {
         abandoned.push(end);
         let to = self.points(subject).towards(None, goal).boxed().await?;
         let to = self.judged(subject, to, judge).boxed().await?;
-        match self.move_to(subject, &to, &abandoned, Attempt::First).boxed().await {
+        match self
+            .attempt_step(subject, &to, &abandoned, Attempt::First)
+            .boxed()
+            .await
+        {
             Err(FollowError::Backup(_)) => return Ok(false),
             moved => moved?,
         }
@@ -299,7 +312,7 @@ impl Follower {
     }
 
     /// Makes one attempt at the step from `self.point` to `to`. The caller then updates `self.point`.
-    async fn move_to(
+    async fn attempt_step(
         &mut self,
         subject: &Subject,
         to: &Point,

@@ -123,7 +123,7 @@ impl Points<'_> {
                 let is_there = members.get(&set.id).is_some_and(|member| member.until == until);
                 if !is_there
                     && let Some(old) = from.members.get(&set.id)
-                    && let Some(new) = advance(set, old, until, budget).await?
+                    && let Some(new) = apply_oplog(set, old, until, budget).await?
                 {
                     // Nobody knows yet what the cluster had once a transaction was prepared whose outcome is not stored.
                     until = new
@@ -215,7 +215,7 @@ fn lineage(set: &ReplicaSetContext, plan: &Plan) -> Lineage {
 }
 
 /// Applies the oplog to a member, up to `until` or to `budget` bytes of changes. `None` if the stored oplog does not lead there.
-async fn advance(
+async fn apply_oplog(
     set: &ReplicaSetContext,
     old: &Member,
     until: Ts,

@@ -60,9 +60,9 @@ impl Follower {
         if self.mark().phase != Phase::Completing {
             self.enter(Phase::Promoting, None).await?;
             // Even a step of no length finds the collections that are missing or condemned.
-            self.step(subject, goal, None).boxed().await?;
+            self.finish_or_begin_step(subject, goal, None).boxed().await?;
             while self.at() != Some(goal) {
-                self.step(subject, goal, None).boxed().await?;
+                self.finish_or_begin_step(subject, goal, None).boxed().await?;
             }
         }
         let point = self.take_point(subject).boxed().await?;

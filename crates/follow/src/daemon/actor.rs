@@ -89,7 +89,7 @@ impl Work for FollowActor {
         });
         let pause = tokio::select! {
             biased;
-            pause = Box::pin(run.step(restore, following)) => pause,
+            pause = Box::pin(run.turn_if_due(restore, following)) => pause,
             _ = ended => None,
         };
 
@@ -175,7 +175,7 @@ impl Run {
     }
 
     /// Takes a turn if one is due. Returns the pause before the next, or `None` once the end of the follower is recorded.
-    async fn step(&mut self, restore: &Restore, following: &Following) -> Option<Duration> {
+    async fn turn_if_due(&mut self, restore: &Restore, following: &Following) -> Option<Duration> {
         if let Some(promoted) = &self.promoted {
             let recorded = self.reporter.finish(restore, following, promoted).await;
             return recorded.is_err().then_some(BACKOFF_MIN);
@@ -185,7 +185,7 @@ impl Run {
         let has_new_order = self.promotion != following.promotion;
         self.promotion = following.promotion;
         if has_new_order || began >= self.due {
-            self.due = match self.turn(restore, following).await {
+            self.due = match self.take_turn(restore, following).await {
                 Ok(interval) => {
                     self.setbacks = Setbacks::default();
                     self.backoff.reset();
@@ -231,7 +231,7 @@ impl Run {
     }
 
     /// Checks the target, and takes at most one step. Returns the time from the start of this turn to that of the next.
-    async fn turn(&mut self, restore: &Restore, following: &Following) -> Result<Duration, Setback> {
+    async fn take_turn(&mut self, restore: &Restore, following: &Following) -> Result<Duration, Setback> {
         let stored = stored_request(self.id, restore)?;
         let name = self.set.id.deployment();
         if following.is_cluster && following.promotion.is_none() && following.delay_s == 0 {
@@ -254,7 +254,7 @@ impl Run {
                 let sources = self.sources.clone();
                 tokio::select! {
                     biased;
-                    outcome = self.follow(follower, &subject, following, stored.view.at.into()) => outcome,
+                    outcome = self.load_or_catch_up(follower, &subject, following, stored.view.at.into()) => outcome,
                     error = session.guard.until_source(&set.ctx, &*sources) => Err(error.into()),
                 }
             }
@@ -337,7 +337,7 @@ impl Run {
     /// A goal that cannot be restored yet is remembered in `premature`, and the next turn tries it again instead of a newer
     /// one. A second failure is a setback, unless the goal is the last point before a loss: the follower then pauses, and
     /// keeps trying.
-    async fn follow(
+    async fn load_or_catch_up(
         &mut self,
         follower: &mut Follower,
         subject: &Subject,
@@ -349,7 +349,7 @@ impl Run {
         let Some(at) = &mark.at else {
             self.announce(follower, first).await?;
             // No later point can take the place of this one.
-            return match self.advance(follower, subject, first, None).await {
+            return match self.advance_and_report(follower, subject, first, None).await {
                 Err(Setback::Target(FollowError::NotYet(reason))) => Err(FollowError::Backup(reason).into()),
                 outcome => outcome.map(|()| Duration::ZERO),
             };
@@ -392,7 +392,7 @@ impl Run {
         }
 
         let judge = self.judge(following);
-        let outcome = self.advance(follower, subject, goal, Some(&judge)).await;
+        let outcome = self.advance_and_report(follower, subject, goal, Some(&judge)).await;
         if let Err(Setback::Target(FollowError::Loss(loss))) = outcome {
             self.record_loss(follower, loss).await?;
             self.report_idle(follower, Obstacle::Loss.text(), None).await?;
@@ -432,7 +432,9 @@ impl Run {
         if !promotion.has_arrived && follower.mark().phase != Phase::Completing {
             self.announce(follower, promotion.at).await?;
             let judge = promotion.latest.map(|_| self.judge(following));
-            let outcome = self.advance(follower, subject, promotion.at, judge.as_ref()).await;
+            let outcome = self
+                .advance_and_report(follower, subject, promotion.at, judge.as_ref())
+                .await;
             let Err(Setback::Target(FollowError::Loss(loss))) = outcome else {
                 return outcome;
             };
@@ -488,7 +490,7 @@ impl Run {
         event.record(&self.set.ctx, self.set.id.deployment()).await
     }
 
-    async fn advance(
+    async fn advance_and_report(
         &self,
         follower: &mut Follower,
         subject: &Subject,
