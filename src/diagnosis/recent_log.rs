@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 
 use headwater_host::real::stderr;
-use headwater_model::limits::{SUPPORT_LOG_LINE_MAX_BYTES, SUPPORT_LOG_LINES};
 use parking_lot::Mutex;
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
+
+/// Lines of its log that a daemon keeps for support bundles: days of normal work, or the last minutes of trouble.
+const SUPPORT_LOG_LINES: usize = 2000;
+/// The longest of those lines, so that all of them take less than 4 MiB.
+const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
 
 static RECENT: Mutex<Recent> = Mutex::new(Recent::EMPTY);
 

@@ -8,7 +8,6 @@ use headwater_config::Settings;
 use headwater_daemon_context::probed_store::ProbedStore;
 use headwater_host::Host;
 use headwater_model::StoreUri;
-use headwater_model::limits::DOCTOR_STORE_S;
 use headwater_model::store_uri::Conditions;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_store::backend::open::{self, Access, StoreUris};
@@ -17,6 +16,9 @@ use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::{node, output};
+
+/// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
+const DOCTOR_STORE_S: u64 = 20;
 
 /// From this time of an fsync on, a command takes over two seconds: the leader and a follower each need two of them.
 const SLOW_FSYNC: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bson::{Document, doc};
-use headwater_model::{Namespace, NamespaceFilter, limits};
+use headwater_model::{Namespace, NamespaceFilter};
 use headwater_protocol::agent::StreamProblem;
 use tokio::time::Instant;
 
@@ -15,8 +15,14 @@ use crate::context::StreamError;
 use crate::scan::{listing, versions};
 use crate::source::{Member, Source, SourceError, privileges};
 
-const CHECK_EVERY: Duration = Duration::from_secs(limits::PRIVILEGES_CHECKED_EVERY_SECONDS);
-const REOPEN_WITH_LACK_AFTER: Duration = Duration::from_secs(limits::LACKING_STREAM_LASTS_SECONDS);
+/// How often a stream with a login asks whether its privileges have changed. A comparison outlasts failures for 15 s.
+const PRIVILEGES_CHECKED_EVERY_SECONDS: u64 = 10;
+/// A stream that lacks a privilege is opened again after this time, since a higher feature level may demand less. Several oplog
+/// slices of the longest interval fit into it.
+const LACKING_STREAM_LASTS_SECONDS: u64 = 300;
+
+const CHECK_EVERY: Duration = Duration::from_secs(PRIVILEGES_CHECKED_EVERY_SECONDS);
+const REOPEN_WITH_LACK_AFTER: Duration = Duration::from_secs(LACKING_STREAM_LASTS_SECONDS);
 /// No role names this database, so whoever may read it may read any. A read does not create it.
 const ANY_DATABASE: &str = "headwater-probe";
 

@@ -9,6 +9,15 @@ use headwater_model::limits;
 
 use crate::settings::AgentSettings;
 
+/// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
+/// for an initial sync.
+const FILES_PER_STREAM: u64 = 12;
+/// The other files of an agent: `SERVICE_CALLS_AT_ONCE` for each of four kinds of call, for the idle connections to each
+/// of two other daemons, and as a reserve.
+const AGENT_OWN_FILES: u64 = 448;
+/// The most no-ops of an idle source that wait for the next one. The lag then reaches about half of the shortest `alerts.oplogLag`.
+const HELD_NOOPS_MAX: usize = 2;
+
 /// The polls of many idle streams begin together at these ticks of the clock, so that threads wake less often.
 /// A tick has 50 polls of 1000 streams, which is within [`limits::SERVICE_CALLS_AT_ONCE`] even without batches.
 const TICK_MS: u64 = 100;
@@ -33,13 +42,13 @@ pub fn batches_polls(streams: usize, usual: Duration) -> bool {
 
 /// How long the no-op of an idle source waits for those that follow it; `None` if the streams are too few for that.
 pub fn noop_wait(streams: usize, settings: &AgentSettings) -> Option<Duration> {
-    let held = (streams / settings.streams_per_held_noop).min(limits::HELD_NOOPS_MAX);
+    let held = (streams / settings.streams_per_held_noop).min(HELD_NOOPS_MAX);
     (held > 0).then(|| settings.noops_every * held as u32 + NOOP_LATE_BY)
 }
 
 /// A warning with its fix, if so many streams may need more open files than `limit`.
 pub fn lack_of_files(streams: usize, limit: u64) -> Option<String> {
-    let needed = limits::AGENT_OWN_FILES + streams as u64 * limits::FILES_PER_STREAM;
+    let needed = AGENT_OWN_FILES + streams as u64 * FILES_PER_STREAM;
     if needed <= limit {
         return None;
     }

@@ -7,6 +7,10 @@ use std::time::Duration;
 use headwater_host::real::{Authorities, Watched};
 use headwater_model::limits::{self, MIB};
 
+/// A slice of an idle source gets one more of the server's no-ops for every so many streams of its agent, since each slice
+/// is a durable write. An agent with up to 1200 idle streams then sends at most 40 slices a second.
+const STREAMS_PER_HELD_NOOP: usize = 400;
+
 /// How many scans run at once in each replica set, unless the operator says otherwise. Three keep the network busy, and a
 /// source hardly notices them.
 pub const SCANS_AT_ONCE: usize = 3;
@@ -57,7 +61,7 @@ pub struct AgentSettings {
     pub orders_every: Duration,
     /// Time between two no-ops of an idle source: the default of MongoDB's `periodicNoopIntervalSecs`.
     pub noops_every: Duration,
-    /// See [`limits::STREAMS_PER_HELD_NOOP`].
+    /// See [`STREAMS_PER_HELD_NOOP`].
     pub streams_per_held_noop: usize,
 }
 
@@ -85,7 +89,7 @@ impl AgentSettings {
             poll_every: Duration::from_millis(500),
             orders_every: Duration::from_secs(1),
             noops_every: Duration::from_secs(10),
-            streams_per_held_noop: limits::STREAMS_PER_HELD_NOOP,
+            streams_per_held_noop: STREAMS_PER_HELD_NOOP,
         }
     }
 

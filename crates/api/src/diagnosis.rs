@@ -9,7 +9,7 @@ use futures::future::join_all;
 use headwater_cluster::trash::Deletions;
 use headwater_cluster::{Deployment, NodeId, State};
 use headwater_daemon_context::context::NodeContext;
-use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
+use headwater_model::limits::CLOCK_SKEW_WARNING_S;
 use headwater_model::retention::Floor;
 use headwater_model::{BackupState, DeploymentName, readable, redact};
 use headwater_peers::rpc;
@@ -26,6 +26,9 @@ use crate::deployments::Deployments;
 use crate::kit_watch::Asker;
 use crate::metrics::MetricsPage;
 use crate::router::{Router, SHORT};
+
+/// Seconds that `doctor` waits for a node, which tests its links first and then its stores and master keys.
+const DOCTOR_NODE_S: u64 = 50;
 
 /// How long to wait for the tests of one node, or of one source.
 const TEST_TIMEOUT: Duration = Duration::from_secs(DOCTOR_NODE_S);

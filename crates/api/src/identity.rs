@@ -14,7 +14,7 @@ use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
 use headwater_daemon_context::context::NodeContext;
 use headwater_follow::daemon::Likeness;
-use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_past::Lines;
 use headwater_past::live::LiveDatabase;
 use headwater_peers::rpc::PeerRequest;
@@ -24,6 +24,9 @@ use headwater_restore::load::{Server, Target};
 
 use crate::present::Presence;
 use crate::router::{Router, SHORT};
+
+/// The deployments whose agents a plan asks whether its target is their source. Only those that look like the target count.
+const SOURCES_ASKED_MAX: usize = 16;
 
 /// How many sessions are tried. An election, or the refresh of the server's sessions, can hide one from the agent.
 const SEARCHES: usize = 3;
@@ -104,7 +107,7 @@ impl SourceIdentity {
             .filter(|set| !has_other_members(&state, set, server))
             .collect();
 
-        let asked = &candidates[..candidates.len().min(limits::SOURCES_ASKED_MAX)];
+        let asked = &candidates[..candidates.len().min(SOURCES_ASKED_MAX)];
         let mut answers = join_all(asked.iter().map(|set| self.is_source(set, target, server))).await;
         // The candidates beyond the limit count as undecided.
         answers.resize(candidates.len(), None);

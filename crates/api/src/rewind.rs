@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts, limits};
+use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts};
 use headwater_past::live::LiveDatabase;
 use headwater_past::rewind::Rewind;
 use headwater_past::runs::{Footprint, Run};
@@ -22,6 +22,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::past::Past;
 use crate::runs::Author;
+
+/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
+/// or 20 seconds for the next entry of an idle member of a sharded cluster.
+const REWIND_CATCH_UP_SECONDS: u64 = 60;
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -146,7 +150,7 @@ impl Past {
         options: &ReadOptions,
         position: Ts,
     ) -> Result<Subject, RequestError> {
-        let deadline = Instant::now() + Duration::from_secs(limits::REWIND_CATCH_UP_SECONDS);
+        let deadline = Instant::now() + Duration::from_secs(REWIND_CATCH_UP_SECONDS);
         loop {
             let subject = self.subject(name, options).await?;
             let stored = subject.latest().await?;

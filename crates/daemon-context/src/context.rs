@@ -27,6 +27,13 @@ use crate::readers::Readers;
 use crate::scratch_space::ScratchSpace;
 use crate::settings::Tuning;
 
+/// Idle recovery images and rounds of the groom wait one interval for every so many replica sets, since each writes to the
+/// cluster's one Raft log. At one a minute, this many take about a hundredth of a core. The leader's checks of the catalog and
+/// of alerts wait in the same way…
+const SETS_PER_UPKEEP_INTERVAL: usize = 100;
+/// …but no more intervals than this. A new owner then replays 30 no-ops, a tenth of the slices of a busy replica set.
+const UPKEEP_INTERVALS_MAX: usize = 5;
+
 /// The parts of a node that every replica set needs.
 #[derive(Clone)]
 pub struct NodeContext {
@@ -117,7 +124,7 @@ impl NodeContext {
     /// How many of its usual intervals periodic work may wait if no backup depends on it. More than one only in large clusters.
     pub fn upkeep_intervals(&self) -> u32 {
         let sets = self.control.state().replica_sets.len();
-        (sets / limits::SETS_PER_UPKEEP_INTERVAL).clamp(1, limits::UPKEEP_INTERVALS_MAX) as u32
+        (sets / SETS_PER_UPKEEP_INTERVAL).clamp(1, UPKEEP_INTERVALS_MAX) as u32
     }
 
     /// Whether upkeep with little to do should wait, since the store bills each request. A full store needs its upkeep.

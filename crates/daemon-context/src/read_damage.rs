@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_cluster::integrity::CheckKind;
-use headwater_model::{Incarnation, Optime, ReplicaSetId, limits};
+use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_store::objects::StoreError;
 use headwater_store::ownership;
 use parking_lot::Mutex;
@@ -15,6 +15,13 @@ use tokio::time::Instant;
 
 use crate::context::NodeContext;
 use crate::submit::ask_check;
+
+/// Damaged places of one oplog that wait for the owner to read them again. A scrub finds the others.
+const SUSPECTED_OPLOG_PLACES_MAX: usize = 64;
+/// Seconds for which one check that a reader has requested suffices. A lost pack fails the reads of thousands of blocks.
+const SUSPICION_REST_SECONDS: u64 = 10;
+/// The same for the same object. If the last check has not confirmed its damage, another one may read terabytes in vain.
+const SAME_SUSPICION_REST_SECONDS: u64 = 3600;
 
 /// Suspected damage in an oplog, each by the last entry before it.
 pub type OplogPlaces = BTreeSet<(Incarnation, Optime)>;
@@ -38,9 +45,9 @@ impl ReadDamage {
     fn admit(&self, set: &ReplicaSetId, object: &str, now: Instant) -> bool {
         let mut requests = self.requests.lock();
         let recent = requests.entry(set.clone()).or_default();
-        recent.retain(|_, asked| now < *asked + Duration::from_secs(limits::SAME_SUSPICION_REST_SECONDS));
+        recent.retain(|_, asked| now < *asked + Duration::from_secs(SAME_SUSPICION_REST_SECONDS));
 
-        let rest = Duration::from_secs(limits::SUSPICION_REST_SECONDS);
+        let rest = Duration::from_secs(SUSPICION_REST_SECONDS);
         if recent.contains_key(object) || recent.values().any(|asked| now < *asked + rest) {
             return false;
         }
@@ -60,7 +67,7 @@ pub fn suspect_oplog(ctx: &NodeContext, set: &ReplicaSetId, incarnation: Incarna
     if is_owner {
         let mut all = ctx.read_damage.oplog.lock();
         let positions = all.entry(set.clone()).or_default();
-        if positions.len() < limits::SUSPECTED_OPLOG_PLACES_MAX {
+        if positions.len() < SUSPECTED_OPLOG_PLACES_MAX {
             positions.insert((incarnation, after));
         }
     } else if !state.is_oplog_damaged_after(set, incarnation, after) {

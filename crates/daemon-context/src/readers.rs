@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::{Host, Task};
-use headwater_model::{DataKeyId, ReplicaSetId, eviction, limits};
+use headwater_model::{DataKeyId, ReplicaSetId, eviction};
 use headwater_store::repository::Repository;
 use parking_lot::Mutex;
+
+/// Replica sets of other owners whose pack indexes a daemon keeps between requests; each has a block cache too.
+const READERS_KEPT: usize = 16;
 
 /// How long a repository is kept after it was opened. Its index only grows, so it is not kept longer for being used.
 const KEPT_FOR: Duration = Duration::from_secs(900);
@@ -44,7 +47,7 @@ impl Readers {
         });
 
         let deployments = entries.iter().map(|entry| entry.key.1.deployment());
-        if entries.len() > limits::READERS_KEPT
+        if entries.len() > READERS_KEPT
             && let Some(oldest) = eviction::victim(deployments.zip(0..))
         {
             entries.remove(oldest);
@@ -90,11 +93,11 @@ mod tests {
         let runtime = Handle::current().metrics();
         let before = runtime.num_alive_tasks();
 
-        for shard in 0..3 * limits::READERS_KEPT {
+        for shard in 0..3 * READERS_KEPT {
             assert!(opens(&readers, &host, shard));
         }
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(runtime.num_alive_tasks(), before + limits::READERS_KEPT);
+        assert_eq!(runtime.num_alive_tasks(), before + READERS_KEPT);
 
         drop(readers);
         sleep(Duration::from_secs(1)).await;
@@ -106,7 +109,7 @@ mod tests {
         let host = Host::real().unwrap();
         let readers = Readers::default();
         // The last one evicts shard 0.
-        for shard in 0..=limits::READERS_KEPT {
+        for shard in 0..=READERS_KEPT {
             assert!(opens(&readers, &host, shard));
         }
 

@@ -10,11 +10,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::Host;
 use headwater_host::real::disk_space;
-use headwater_model::{DeploymentName, limits, readable};
+use headwater_model::{DeploymentName, readable};
 use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::block_id::BlockNaming;
 use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use parking_lot::Mutex;
+
+/// The temporary files of one deployment may be so many times as large as the space that stays free. That leaves a quarter of
+/// the available space to the others, and to the daemon's own state.
+const SCRATCH_PER_FREE_BYTE: u64 = 3;
 
 /// The bytes that were written to each temporary directory, by deployment. Cheap to clone.
 #[derive(Clone, Default)]
@@ -52,7 +56,7 @@ impl ScratchSpace {
             .map(|(_, bytes)| bytes)
             .sum();
 
-        if held + bytes > free.saturating_sub(bytes).saturating_mul(limits::SCRATCH_PER_FREE_BYTE) {
+        if held + bytes > free.saturating_sub(bytes).saturating_mul(SCRATCH_PER_FREE_BYTE) {
             let held = readable::bytes(held);
             let free = readable::bytes(free);
             return Err(StoreError::Refused {

@@ -17,6 +17,9 @@ use crate::error::{Error, Result};
 use crate::seed::Seed;
 use crate::table::checksum;
 
+/// A batch of documents for a data directory ends with so many bytes, which stay in the cache of one core.
+const DBPATH_BATCH_BYTES: usize = limits::MIB / 2;
+
 const HEADER_BYTES: usize = 13;
 const DIRECTORY: u8 = 1;
 const COLLECTION: u8 = 2;
@@ -122,14 +125,13 @@ impl Batcher {
     /// Adds a document, and returns the frame if that is full.
     pub fn push(&mut self, document: &[u8]) -> Option<Bytes> {
         if self.frame.is_empty() {
-            self.frame
-                .reserve(limits::DBPATH_BATCH_BYTES + limits::DBPATH_BATCH_BYTES / 8);
+            self.frame.reserve(DBPATH_BATCH_BYTES + DBPATH_BATCH_BYTES / 8);
             self.frame.resize(HEADER_BYTES, 0);
         }
 
         self.frame.extend_from_slice(document);
         self.documents += 1;
-        let is_full = self.frame.len() >= limits::DBPATH_BATCH_BYTES
+        let is_full = self.frame.len() >= DBPATH_BATCH_BYTES
             || limits::DBPATH_BATCH_DOCUMENTS.is_reached_by(self.documents as usize);
         if is_full { self.take() } else { None }
     }
@@ -189,7 +191,7 @@ impl<'a> Reader<'a> {
             let kind = fields.get_u8();
             let documents = fields.get_u32_le();
             let length = fields.get_u32_le() as usize;
-            if length > limits::DBPATH_BATCH_BYTES + limits::BSON_MAX_BYTES {
+            if length > DBPATH_BATCH_BYTES + limits::BSON_MAX_BYTES {
                 return Err(DAMAGED);
             }
 

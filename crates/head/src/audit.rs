@@ -14,6 +14,11 @@ use crate::collection::Layer;
 use crate::error::HeadError;
 use crate::tree::{Entry, Node};
 
+/// Leaves of the usual size that a validation reads at once in each collection, since every read waits for a disk or a bucket.
+const VALIDATE_LEAVES_AT_ONCE: usize = 8;
+/// Leaves of large documents, which may take 16 MiB, that it has begun besides the one that it waits for.
+const VALIDATE_LARGE_LEAVES_AHEAD: usize = 1;
+
 /// Which leaves an audit reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
@@ -110,11 +115,7 @@ async fn read_with_siblings(
     let mut ids = vec![entry.id];
     if level == 1 {
         let siblings = to_visit.iter().rev().take_while(|next| next.level == 1);
-        ids.extend(
-            siblings
-                .take(limits::VALIDATE_LEAVES_AT_ONCE)
-                .map(|sibling| sibling.entry.id),
-        );
+        ids.extend(siblings.take(VALIDATE_LEAVES_AT_ONCE).map(|sibling| sibling.entry.id));
     }
 
     let mut read = try_join_all(ids.into_iter().map(|id| blocks.get(id))).await?;
@@ -138,7 +139,7 @@ impl LeafVerifier {
     async fn add(&mut self, blocks: &Arc<dyn Blocks>, leaf: Entry, sample: Sample) -> Result<(), HeadError> {
         let is_large = leaf.bytes > limits::LEAF_MAX_BYTES as u64;
         self.batch.push(leaf);
-        if !is_large && self.batch.len() < limits::VALIDATE_LEAVES_AT_ONCE {
+        if !is_large && self.batch.len() < VALIDATE_LEAVES_AT_ONCE {
             return Ok(());
         }
 
@@ -146,7 +147,7 @@ impl LeafVerifier {
         self.requested.push_back((std::mem::take(&mut self.batch), reading));
 
         let batches_ahead = if is_large {
-            limits::VALIDATE_LARGE_LEAVES_AHEAD
+            VALIDATE_LARGE_LEAVES_AHEAD
         } else {
             sample.batches_ahead
         };
@@ -282,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_leaf_that_counts_otherwise_is_found_in_whichever_batch_it_is() {
-        let leaves = ((BATCHES_AHEAD + 2) * limits::VALIDATE_LEAVES_AT_ONCE) as u32 + 1;
+        let leaves = ((BATCHES_AHEAD + 2) * VALIDATE_LEAVES_AT_ONCE) as u32 + 1;
         for wrong in 0..leaves {
             block_on(async {
                 let memory = Arc::new(MemoryBlocks::new());

@@ -38,6 +38,12 @@ use crate::stack;
 use crate::tree::{self, Cursor, Expected, Position, Root, TreeWriter};
 use crate::yield_budget::YieldBudget;
 
+/// Ranges of keys are only roughly equal. So a large collection has so many times more than are merged at once, and no core idles
+/// during a long last one.
+const MERGED_RANGES_ROUNDS: u64 = 4;
+/// The least bytes for each further range. A range begins by decoding a leaf of every run, which is a twentieth of this.
+const MERGED_RANGE_MIN_BYTES: u64 = 80 * limits::MIB as u64;
+
 /// So many runs may overlap only at their ends, where parts meet or a scan was interrupted. Their merge rewrites little.
 const TOUCHING_RUNS_MAX: usize = 3;
 
@@ -180,7 +186,7 @@ impl Builder {
     /// Divides the keys of these runs into ranges that take about equally long to merge: a single one, unless runs interleave.
     pub async fn ranges(&self, runs: &[SortedRun], parallelism: Parallelism) -> Result<Vec<KeyRange>, HeadError> {
         let is_worth_dividing = |group: &Vec<Root>| {
-            let is_large = group.iter().map(|root| root.bytes).sum::<u64>() > limits::MERGED_RANGE_MIN_BYTES;
+            let is_large = group.iter().map(|root| root.bytes).sum::<u64>() > MERGED_RANGE_MIN_BYTES;
             group.len() > limits::OVERLAPPING_RUNS_MAX.get() || (is_large && group.len() > TOUCHING_RUNS_MAX)
         };
         let interleaved = group_overlapping(runs.to_vec()).into_iter().filter(is_worth_dividing);
@@ -197,8 +203,8 @@ impl Builder {
 
         let bytes: u64 = roots.iter().map(|root| root.bytes).sum();
         let at_once = parallelism.ranges_merged() as u64;
-        let rounds = bytes / limits::MERGED_RANGE_MIN_BYTES / at_once;
-        let count = at_once * rounds.clamp(1, limits::MERGED_RANGES_ROUNDS);
+        let rounds = bytes / MERGED_RANGE_MIN_BYTES / at_once;
+        let count = at_once * rounds.clamp(1, MERGED_RANGES_ROUNDS);
 
         // A range ends with the subtree at which the running sum of bytes passes the next equal share of the total.
         let total = subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>();

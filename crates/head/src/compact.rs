@@ -38,6 +38,9 @@ use crate::merge::{Merge, Run};
 use crate::tiers;
 use crate::tree::{self, Expected};
 
+/// Small collections that are compacted in one batch. A groom waits for it: about a second on a distant bucket.
+const COMPACTED_TOGETHER_MAX: usize = 256;
+
 /// A compaction to run.
 #[derive(Clone, Debug)]
 pub struct CompactionJob {
@@ -220,7 +223,7 @@ impl CompactionJob {
         std::iter::from_fn(move || {
             let mut batch = vec![jobs.next()?];
             let mut bytes = size(&batch[0]);
-            while batch.len() < limits::COMPACTED_TOGETHER_MAX
+            while batch.len() < COMPACTED_TOGETHER_MAX
                 && let Some(job) = jobs.next_if(|job| bytes + size(job) <= limits::READ_AHEAD_BYTES)
             {
                 bytes += size(&job);
@@ -359,12 +362,12 @@ mod tests {
 
     #[test]
     fn the_deepest_stacks_come_first_and_only_small_ones_together() {
-        let mut jobs = vec![job(2, 1000); limits::COMPACTED_TOGETHER_MAX];
+        let mut jobs = vec![job(2, 1000); COMPACTED_TOGETHER_MAX];
         jobs.extend([job(3, 1000), job(5, 1 << 30), job(9, 1000)]);
         let batches = CompactionJob::batches(jobs).map(|batch| (batch[0].layers.len(), batch.len()));
         assert_eq!(
             Vec::from_iter(batches),
-            [(9, 1), (5, 1), (3, limits::COMPACTED_TOGETHER_MAX), (2, 1)]
+            [(9, 1), (5, 1), (3, COMPACTED_TOGETHER_MAX), (2, 1)]
         );
     }
 }

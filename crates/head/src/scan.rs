@@ -17,6 +17,9 @@ use crate::stack;
 use crate::tree::{self, Cursor, Expected};
 use crate::yield_budget::YieldBudget;
 
+/// Layers in which a lookup searches at once, since each search waits for a few reads in turn.
+const LOOKUP_LAYERS_AT_ONCE: usize = 16;
+
 /// The documents of a collection as they were when the scan began; entries applied later do not show.
 ///
 /// Holds some leaves of each layer in memory, and keeps the tables alive that existed when it began. Flush before a
@@ -260,6 +263,6 @@ pub(crate) async fn record_of(
         found.map_err(|error| error.with_lost_range(uuid, collection.namespace(), cursor.hole().as_ref()))
     };
     let newest_first = stream::iter((0..collection.layers.len()).rev());
-    let in_layers = newest_first.map(find).buffered(limits::LOOKUP_LAYERS_AT_ONCE);
+    let in_layers = newest_first.map(find).buffered(LOOKUP_LAYERS_AT_ONCE);
     stack::compose_newest(uuid, &key.0, in_memory, in_layers).await
 }

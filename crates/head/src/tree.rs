@@ -27,6 +27,9 @@ use bytes::Bytes;
 use headwater_model::{BlockId, limits};
 use headwater_store::blocks::Blocks;
 
+/// The least share of one layer or run in the read-ahead: one batch is read while another is consumed.
+const READ_AHEAD_MIN_BYTES: u64 = 2 * limits::LEAF_MAX_BYTES as u64;
+
 /// A whole tree that has at least one record. An empty tree has no root: `Option<Root>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Root {
@@ -82,7 +85,7 @@ pub(crate) fn cursors<'a>(
 /// The part of a window that a tree of `bytes` gets, among trees of `total` bytes.
 pub(crate) fn read_ahead_share(window: u64, bytes: u64, total: u64) -> u64 {
     let share = window as f64 * bytes as f64 / total.max(1) as f64;
-    (share as u64).max(limits::READ_AHEAD_MIN_BYTES)
+    (share as u64).max(READ_AHEAD_MIN_BYTES)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Every limit in one place, with the inequalities that make them safe.
+//! The limits that users meet or crates share, with the inequalities that make them safe. A number that only tunes one module is
+//! declared there.
 //!
 //! Limits are in bytes unless the name says otherwise. A limit that users can change is a default here, and a field of
 //! the Settings in `config`. A limit beyond which the code takes a second path is a [`Threshold`], which tests lower.
@@ -44,8 +45,6 @@ pub const FIELD_PATH_MAX_POSITIONS: usize = 8;
 pub const PATTERN_MAX_BYTES: usize = 32_764;
 /// The most backtracking steps of a regular expression in one attempt to match. It is the default of PCRE.
 pub const PATTERN_MAX_STEPS: usize = 10_000_000;
-/// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
-pub const PATTERN_STACK_MAX_BYTES: usize = MIB;
 /// The most fields of a sort, as in MongoDB.
 pub const SORT_MAX_FIELDS: usize = 32;
 /// The most array elements that are visited for the sort key of a document. The largest document has fewer, but
@@ -103,22 +102,9 @@ pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
 
 /// The largest frame that the service accepts in a request: header and compressed payload.
 pub const FRAME_MAX_BYTES: usize = 64 * MIB;
-/// The oplog frames of one deployment that a daemon holds in memory, and at least as much of its other frames: two of the
-/// largest, or twelve usual sync slices.
-pub const FRAMES_PER_DEPLOYMENT_BYTES: usize = 2 * FRAME_MAX_BYTES;
-/// All deployments together get so many such shares, so that two stalled ones leave a full share to the others.
-pub const FRAME_SHARES: usize = 3;
 
 /// Connections that a daemon accepts: a quarter of [`OPEN_FILES_WANTED`].
 pub const CONNECTIONS_MAX: usize = 1024;
-/// Beyond this number each new connection closes another one. The rest is room for those that are being closed.
-pub const CONNECTIONS_KEPT: usize = CONNECTIONS_MAX - 32;
-/// Threads that read the certificate files of targets at once. A mount that hangs keeps them, so they are an eighth of the pool.
-pub const CERTIFICATE_READS_MAX: usize = 64;
-/// Such threads for one deployment. A read takes a millisecond unless it hangs, so it needs few.
-pub const CERTIFICATE_READS_PER_DEPLOYMENT: usize = 4;
-/// How long a request waits for such a file: half of the time that a plan may take.
-pub const CERTIFICATE_READ_SECONDS: u64 = 30;
 /// The most BSON that one frame may decompress to; protects against compression bombs.
 pub const FRAME_MAX_RAW_BYTES: usize = 56 * MIB;
 /// The most bytes of a frame's header.
@@ -147,15 +133,8 @@ pub const PACK_TARGET_BYTES: usize = 16 * MIB;
 pub const MEMTABLE_BUDGET_BYTES: usize = 96 * MIB;
 /// One megabit per second, the slowest line that a database is backed up over: a pack of 16 MiB then takes two minutes.
 pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
-/// A store that gives no answer for so many seconds is unreachable. A MongoDB store elects a primary within less, and the
-/// alert still opens within a minute.
-pub const STORE_SILENT_S: u64 = 30;
-/// Directories of a bucket that are listed at once: those of 1000 deployments then take a quarter of a minute on a distant one.
-pub const LISTINGS_AT_ONCE: usize = 16;
 /// Blocks in memory in a block cache.
 pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
-/// Replica sets of other owners whose pack indexes a daemon keeps between requests; each has a block cache too.
-pub const READERS_KEPT: usize = 16;
 /// Layers of similar size that are merged into one. More would write less, and make every read slower.
 pub const TIER_LAYERS: usize = 4;
 /// The pending updates of one document from which a merge writes the document instead. Its lookup reads a leaf of each layer, so
@@ -163,11 +142,6 @@ pub const TIER_LAYERS: usize = 4;
 pub const BUSY_DOCUMENT_BYTES: Threshold = Threshold::new("BUSY_DOCUMENT_BYTES", LEAF_MAX_BYTES, 256);
 /// The most layers of a collection before it must be compacted. Tiers need 29 for a year of one flush a minute.
 pub const STACK_MAX_LAYERS: Threshold = Threshold::new("STACK_MAX_LAYERS", 32, TIER_LAYERS + 1);
-/// Compactions of one head that run at once. While one takes hours, the second merges the layers that pile up above it, and the
-/// third those above the second.
-pub const COMPACTIONS_AT_ONCE: usize = 3;
-/// Layers in which a lookup searches at once, since each search waits for a few reads in turn.
-pub const LOOKUP_LAYERS_AT_ONCE: usize = 16;
 /// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
 pub const OVERLAPPING_RUNS_MAX: Threshold = Threshold::new("OVERLAPPING_RUNS_MAX", 8, 1);
 /// The most slices or layers that are merged at once; for each, one block or one slice is in memory.
@@ -177,58 +151,30 @@ pub const MERGE_FAN_IN: Threshold = Threshold::new("MERGE_FAN_IN", 64, 2);
 pub const PENDING_CHANGES_MAX_BYTES: Threshold = Threshold::new("PENDING_CHANGES_MAX_BYTES", 8 * MIB, 2 << 10);
 /// Slices of an initial sync that are sorted in memory as one run.
 pub const BUILD_RUN_SLICES: u32 = 4;
-/// Ranges of keys are only roughly equal. So a large collection has so many times more than are merged at once, and no core idles
-/// during a long last one.
-pub const MERGED_RANGES_ROUNDS: u64 = 4;
-/// The least bytes for each further range. A range begins by decoding a leaf of every run, which is a twentieth of this.
-pub const MERGED_RANGE_MIN_BYTES: u64 = 80 * MIB as u64;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: Threshold = Threshold::new("VALIDATE_READ_BYTES", 128 * MIB, 4 << 10);
-/// Collections that the validation reads at once, so that thousands of small ones do not each wait for the store.
-pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
-/// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
-pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
-/// Leaves of large documents, which may take 16 MiB, that it has begun besides the one that it waits for.
-pub const VALIDATE_LARGE_LEAVES_AHEAD: usize = 1;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// The leaves that a scan or a compaction requests ahead, in all layers together. At 40 ms for a request to a bucket, that
 /// gives 500 MB/s for each collection, which is more than a core decodes. A restore reads further while it has to wait.
 pub const READ_AHEAD_BYTES: u64 = 24 * MIB as u64;
-/// The least share of one layer or run in that: one batch is read while another is consumed.
-pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
 /// The read-ahead is requested in so many batches, so that most of it is on its way while one is consumed.
 pub const READ_AHEAD_BATCHES: usize = 8;
-/// Requests for the blocks of one replica set that are read ahead at once: a sixteenth of [`OPEN_FILES_WANTED`].
-pub const READ_AHEAD_REQUESTS_MAX: usize = 256;
 /// Requests for one batch of blocks that run at once, if they are not adjacent in a pack.
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
 /// The same for scattered documents in a bucket. At 30 ms for a request, all batches together make up to 4000 a second.
 pub const SCATTERED_REQUESTS_AT_ONCE: usize = 16;
-/// The longest gap between scattered blocks that is read to save a request. MinIO spends as long on a request as on a megabyte.
-pub const SCATTERED_GAP_MAX_BYTES: u64 = 512 << 10;
-/// The gaps of a batch have at most so many times the stored bytes of its blocks, which bounds memory and billed traffic.
-pub const SCATTERED_GAPS_FACTOR: u64 = 3;
 /// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
 pub const READ_AHEAD_LISTED_MAX: Threshold = Threshold::new("READ_AHEAD_LISTED_MAX", 500_000, 1);
 /// Scattered keys whose blocks are requested together. Their leaves take 32 round trips, so the few that find them matter little.
 pub const PREFETCH_KEYS_MAX: Threshold = Threshold::new("PREFETCH_KEYS_MAX", 4096, PREFETCH_KEYS_MIN);
 /// Fewer keys are read one by one through the cache, which takes a quarter of a second from a bucket.
 pub const PREFETCH_KEYS_MIN: usize = 8;
-/// Small collections that are compacted in one batch. A groom waits for it: about a second on a distant bucket.
-pub const COMPACTED_TOGETHER_MAX: usize = 256;
-/// Small collections that are compacted at once, so that they do not each wait for a bucket.
-pub const COLLECTIONS_AT_ONCE: usize = 16;
-/// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.
-pub const COMPACT_CHEAP_FACTOR: u64 = 4;
 
 /// Messages that wait for one actor before senders have to wait.
 pub const MAILBOX_CAPACITY: usize = 64;
 /// Documents that an initial sync reads again because their fields may be out of order. Their keys take about 200 MB.
 pub const DOUBTFUL_DOCUMENTS_MAX: Threshold = Threshold::new("DOUBTFUL_DOCUMENTS_MAX", 1_000_000, 1);
-/// How often an initial sync reads them again. One or two reads settle them, unless the source has no snapshot reads and
-/// changes a document during every read; that must not keep the backup from starting.
-pub const DOUBTFUL_ROUNDS_MAX: u32 = 5;
 /// Ids of missing documents in one request to an agent.
 pub const FETCH_BATCH: usize = 1000;
 /// Bytes of ids in such a request, in hexadecimal; a single longer id is a request of its own.
@@ -250,50 +196,21 @@ pub const OPEN_FILES_WANTED: u64 = 4096;
 /// The advice to the user if a process may open too few files.
 pub const OPEN_FILES_CURE: &str =
     "raise the hard limit (LimitNOFILE= of a systemd unit, --ulimit nofile= of a container)";
-/// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
-/// for an initial sync.
-pub const FILES_PER_STREAM: u64 = 12;
-/// The other files of an agent: [`SERVICE_CALLS_AT_ONCE`] for each of four kinds of call, for the idle connections to each
-/// of two other daemons, and as a reserve.
-pub const AGENT_OWN_FILES: u64 = 448;
 /// Calls of one kind (opens, reports, oplog, documents) that an agent makes at once, each on a connection. That is four times
 /// the frames that a daemon reads at once, and leaves most of its 1024 connections to others.
 pub const SERVICE_CALLS_AT_ONCE: usize = 64;
-/// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
-pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
-/// How often a stream with a login asks whether its privileges have changed. A comparison outlasts failures for 15 s.
-pub const PRIVILEGES_CHECKED_EVERY_SECONDS: u64 = 10;
 
-/// A stream that lacks a privilege is opened again after this time, since a higher feature level may demand less. Several oplog
-/// slices of the longest interval fit into it.
-pub const LACKING_STREAM_LASTS_SECONDS: u64 = 300;
 /// Reports in one request: all that an agent with 4096 idle streams has at one tick of its clock.
 pub const POLLS_PER_BATCH: usize = 256;
 /// Polls of all idle streams of an agent, each of which also queries its source…
 pub const IDLE_POLLS_PER_SECOND: u64 = 250;
 /// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
 pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
-/// A slice of an idle source gets one more of the server's no-ops for every so many streams of its agent, since each slice
-/// is a durable write. An agent with up to 1200 idle streams then sends at most 40 slices a second…
-pub const STREAMS_PER_HELD_NOOP: usize = 400;
-/// …but no more no-ops than this wait for the next. The lag then reaches about half of the shortest `alerts.oplogLag`.
-pub const HELD_NOOPS_MAX: usize = 2;
-/// Idle recovery images and rounds of the groom wait one interval for every so many replica sets, since each writes to the
-/// cluster's one Raft log. At one a minute, this many take about a hundredth of a core. The leader's checks of the catalog and
-/// of alerts wait in the same way…
-pub const SETS_PER_UPKEEP_INTERVAL: usize = 100;
-/// …but no more intervals than this. A new owner then replays 30 no-ops, a tenth of the slices of a busy replica set.
-pub const UPKEEP_INTERVALS_MAX: usize = 5;
 
 /// Second copies of one cluster. The leader reads every new block once for each.
 pub const COPIES_MAX: usize = 4;
-/// How long a request to a bucket is repeated after its first failure. Callers have limits of their own, and another daemon
-/// may take over.
-pub const STORE_RETRY_SECONDS: u64 = 30;
 /// How long deletions rest after a store has rejected one. Each attempt is billed, and retention rules count in days.
 pub const REJECTED_DELETION_REST_SECONDS: u64 = 3600;
-/// A groom ends once so many packs of a replica set wait for the store to allow their deletion: the control state lists them.
-pub const UNDELETED_PACKS_MAX: usize = 1024;
 /// How often a leader writes a marker if it writes no catalog. A store that is set back by less may go unnoticed until a check.
 pub const MARKER_INTERVAL_SECONDS: u64 = 60;
 /// The markers of one store that the control state remembers. The store keeps three; the others failed, or arrive late.
@@ -304,23 +221,12 @@ pub const COPY_AWAITED_MS: i64 = 3 * 86_400_000;
 pub const COPY_ORPHAN_KEPT_MS: i64 = 30 * 86_400_000;
 /// How long the alert about a copy that has ended stays open, unless a user acknowledges it: the default delay of the trash.
 pub const COPY_ENDED_ALERT_MS: i64 = 7 * 86_400_000;
-/// Kept snapshots that are named as lacking in a copy, for each replica set. Every transfer records them again.
-pub const COPY_LACKING_NAMED: usize = 16;
 /// By how much more than its interval a copy may lag. With the default interval that makes five minutes.
 pub const COPY_LAG_MAX_MS: i64 = 180_000;
 /// How long a snapshot may wait while the oplog is copied. Restores from the copy only take longer meanwhile.
 pub const COPY_SNAPSHOT_LAG_MAX_MS: i64 = 86_400_000;
-/// Blocks that are read together for a copy: some MiB, which are mostly one request.
-pub const COPY_BLOCKS_AT_ONCE: usize = 32;
 /// Replica sets whose oplog is copied at the same time; each holds a segment in memory.
 pub const COPY_OPLOGS_AT_ONCE: usize = 8;
-/// Segments of one oplog that are copied before the others have their turn: about 100 MB.
-pub const COPY_SEGMENTS_PER_TURN: usize = 4;
-/// Packs of a copy that are deleted between two transfers of oplog: some seconds in a distant bucket.
-pub const COPY_DELETIONS_PER_TURN: usize = 200;
-/// Rejected deletions after which the other packs of a replica set count as too young. One would let a single pack with a legal
-/// hold keep them all.
-pub const COPY_REJECTIONS_PER_SET: usize = 16;
 
 /// The largest command that is submitted to the cluster, encoded.
 pub const COMMAND_MAX_BYTES: usize = 32 << 10;
@@ -336,19 +242,11 @@ pub const CONTROL_MAILBOX_CAPACITY: usize = 1024;
 /// The largest settings, key or certificate file. The trusted authorities of a whole system, with their descriptions,
 /// take about one MiB.
 pub const TEXT_FILE_MAX_BYTES: usize = 4 * MIB;
-/// Lines of its log that a daemon keeps for support bundles: days of normal work, or the last minutes of trouble.
-pub const SUPPORT_LOG_LINES: usize = 2000;
-/// The longest of those lines, so that all of them take less than 4 MiB.
-pub const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
 /// Bytes of a log file in a support bundle, which should still fit into an e-mail.
 pub const SUPPORT_LOG_FILE_MAX_BYTES: u64 = 4 << 20;
 
-/// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
-pub const DOCTOR_STORE_S: u64 = 20;
 /// Seconds between two regular probes of a store. Three stores and four copies then cost $0.03 a month at Amazon.
 pub const STORE_PROBE_INTERVAL_S: u64 = 2 * 3600;
-/// Seconds that `doctor` waits for a node, which tests its links first and then its stores and master keys.
-pub const DOCTOR_NODE_S: u64 = 50;
 /// `doctor` warns of clocks that differ by so many seconds: more than a slow answer explains.
 pub const CLOCK_SKEW_WARNING_S: u64 = 5;
 /// `doctor` warns so many days before a certificate expires. Automatic renewals are due at 30 days, so one has failed.
@@ -392,9 +290,6 @@ pub const RETENTION_MAX_MONTHS: u32 = 120;
 /// The longest retention in years. Some laws demand records for a lifetime.
 pub const RETENTION_MAX_YEARS: u32 = 100;
 
-/// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
-pub const UNKNOWN_OPTIONS_MAX: usize = 8;
-
 /// Requests that read the past of one deployment on one daemon at once. Each may fill a memtable and keep a core busy.
 pub const PAST_READS_MAX: usize = 4;
 /// The same for all deployments together, so that a busy one leaves two slots to the others.
@@ -407,12 +302,8 @@ pub const PAST_DEFAULT_SECONDS: u64 = 3600;
 pub const PAST_MAX_SECONDS: u64 = 86_400;
 /// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
 pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
-/// Points in time of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
-pub const PAST_INSTANTS_KEPT: usize = 8;
-/// Memory of one such point in time: several hundred thousand small updates. A larger one is built for each request.
+/// Memory of a point in time that a daemon keeps open: several hundred thousand small updates. A larger one is built for each request.
 pub const PAST_INSTANT_MAX_BYTES: Threshold = Threshold::new("PAST_INSTANT_MAX_BYTES", 32 * MIB, 4 << 10);
-/// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
-pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
 pub const UNMERGED_KEYS_MAX: Threshold = Threshold::new("UNMERGED_KEYS_MAX", 1_000_000, 10);
 
@@ -433,9 +324,7 @@ pub const UNDONE_RUNS_MAX: usize = 8;
 pub const INCIDENT_RULES_MAX: usize = 200;
 /// Rows that one selection names, and that one incident leaves. Each change is compared with all of them.
 pub const SELECTED_ROWS_MAX: usize = 500;
-/// Incidents of one search whose documents are read, to follow their references. Each needs the data of its own point in time.
-pub const INCIDENTS_READ_MAX: usize = 4;
-/// Changed documents that are read for all of them. The ids of one take up to 1 KiB of memory.
+/// Changed documents that are read for all incidents of one search. The ids of one take up to 1 KiB of memory.
 pub const INCIDENT_DOCUMENTS_MAX: usize = 20_000;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
@@ -446,27 +335,11 @@ pub const CAPPED_SORT_BYTES: Threshold = Threshold::new("CAPPED_SORT_BYTES", 64 
 pub const SPOOL_RUN_BYTES: Threshold = Threshold::new("SPOOL_RUN_BYTES", 16 * MIB, 4 << 10);
 /// A block of such a run. A reader holds one of each run: 100 MB for 50 GB of rows.
 pub const SPOOL_BLOCK_BYTES: usize = 32 << 10;
-/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
-/// or 20 seconds for the next entry of an idle member of a sharded cluster.
-pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
 
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;
-/// Changes of a member's catalog that are read between two of its images; each takes about 200 bytes of memory.
-pub const CATALOG_STEPS_MAX: usize = 1_000_000;
-/// How far back the begin of a rename or a drop is looked for, in seconds. It waits for locks only, so it is stuck by then.
-pub const CATALOG_HISTORY_S: u32 = 6 * 3600;
-/// How long after the begin of a backup a running rename or drop is expected to take its next step, in seconds. A transaction
-/// that blocks it lasts a minute at most.
-pub const OPERATION_SHOWS_WITHIN_S: u32 = 90;
-/// How far after an incomplete point in time a complete one is sought, in seconds. The user waits while that oplog is read.
-pub const WHOLE_INSTANT_SEARCH_S: u32 = 900;
-/// The points in time that this search tries in each direction. A rename has about so many steps on four shards.
-pub const WHOLE_INSTANT_TRIES: usize = 12;
 
-/// A batch of documents for a data directory ends with so many bytes, which stay in the cache of one core…
-pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
-/// …or with so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
+/// A batch for a data directory has at most so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
 pub const DBPATH_BATCH_DOCUMENTS: Threshold = Threshold::new("DBPATH_BATCH_DOCUMENTS", 4096, 16);
 /// The memory for the keys of one batch: about 700 000 short ones. An index that needs more is left to the server.
 pub const DBPATH_BATCH_KEYS_BYTES: Threshold = Threshold::new("DBPATH_BATCH_KEYS_BYTES", 28 * MIB, 64 << 10);
@@ -487,22 +360,13 @@ pub const FILTER_PATTERNS_MAX: usize = 100;
 pub const FILTER_PATTERN_MAX_BYTES: usize = 255;
 /// Collections that are named where a filter leaves some out, or a snapshot lacks some; the others are only counted.
 pub const COLLECTIONS_NAMED: usize = 5;
-/// How long a snapshot waits for collections that are being copied: enough for some gigabytes.
-pub const SNAPSHOT_AWAITS_COPY_MS: i64 = 120_000;
 
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Running restores of one deployment, which leaves a quarter to the others.
 pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
-/// How often a plan or a read of the past is attempted if its image expires during every attempt.
-pub const ATTEMPTS_AFTER_EXPIRY: usize = 10;
-/// The temporary files of one deployment may be so many times as large as the space that stays free. That leaves a quarter of
-/// the available space to the others, and to the daemon's own state.
-pub const SCRATCH_PER_FREE_BYTE: u64 = 3;
 /// Restores that are kept in the control state, running ones included.
 pub const RESTORES_KEPT: usize = 500;
-/// The deployments whose agents a plan asks whether its target is their source. Only those that look like the target count.
-pub const SOURCES_ASKED_MAX: usize = 16;
 /// How long `latest` and a hold wait for the backup to reach the source. An idle agent polls every two seconds at the least.
 pub const PRESENT_WAIT_SECONDS: u64 = 5;
 /// The same for a snapshot that must be current. It outlasts an election at the source, and ends before a client gives up.
@@ -523,11 +387,6 @@ pub const WINDOW_IMAGE_BUDGET_PERCENT: u64 = 50;
 /// The least default budget for them. It costs cents, and spares a small and busy source replays of hours of oplog.
 pub const WINDOW_IMAGE_BUDGET_MIN_BYTES: u64 = 1 << 30;
 
-/// Plans of one deployment that a daemon makes at once. Each may hold a memtable.
-pub const PLANS_RUNNING_MAX: usize = 8;
-/// Plans that a daemon keeps for the order that follows them, at up to [`RESTORE_TEXT_MAX_BYTES`] each.
-pub const PLANS_KEPT: usize = 64;
-
 /// The rules of a restore as JSON, with their lists: about 400 000 ObjectIds. Each request for a plan carries them.
 pub const RULES_MAX_BYTES: usize = 16 * MIB;
 /// Rules up to this size take half of the record of their restore. Longer ones lie in the store.
@@ -536,8 +395,6 @@ pub const RULES_IN_RECORD_MAX_BYTES: usize = RESTORE_TEXT_MAX_BYTES / 2;
 pub const RULE_LISTS_MEMORY_BYTES: usize = 512 * MIB;
 /// The file of a list, which may be in UTF-16 and have further columns.
 pub const RULE_LIST_FILE_MAX_BYTES: usize = 64 * MIB;
-/// The documents on which a plan tries its rules. A user waits for them, and a bucket gives so many in a few seconds.
-pub const RULES_TRIAL_BYTES: u64 = 64 << 20;
 /// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
 
@@ -549,8 +406,6 @@ pub const ACCOUNTS_PER_COMMAND: Threshold = Threshold::new("ACCOUNTS_PER_COMMAND
 pub const TEXT_PIECES_MAX_BYTES: usize = 64 * MIB;
 /// Failed restores that are kept with their cursor.
 pub const RESTORES_RESUMABLE: usize = 8;
-/// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
-pub const SEARCH_INDEX_DELETION_S: u64 = 300;
 /// Remarks about one restore that are kept, including those on omitted data; the others are only counted…
 pub const RESTORE_REMARKS_KEPT: usize = 16;
 /// …of which omissions leave so many to the other remarks…
@@ -568,17 +423,9 @@ pub const CHECKS_KEPT_PER_KIND: usize = 5;
 pub const CHECK_FINDINGS_KEPT: usize = 20;
 /// The longest text of a finding.
 pub const FINDING_MAX_BYTES: usize = 512;
-/// Damaged places of one oplog that wait for the owner to read them again. A scrub finds the others.
-pub const SUSPECTED_OPLOG_PLACES_MAX: usize = 64;
-/// Seconds for which one check that a reader has requested suffices. A lost pack fails the reads of thousands of blocks.
-pub const SUSPICION_REST_SECONDS: u64 = 10;
-/// The same for the same object. If the last check has not confirmed its damage, another one may read terabytes in vain.
-pub const SAME_SUSPICION_REST_SECONDS: u64 = 3600;
 /// Damaged objects of one replica set that are listed one by one. All others share a record, or one for each incarnation whose oplog
 /// is among them.
 pub const DAMAGE_KEPT_PER_SET: Threshold = Threshold::new("DAMAGE_KEPT_PER_SET", 256, 2);
-/// Ranges of documents that are listed for one damaged object; the others are only counted.
-pub const LOST_RANGES_KEPT: usize = 16;
 /// The most bytes of an `_id` in a finding, which must also hold a second one and the name of the collection.
 pub const SHOWN_ID_BYTES: usize = 80;
 
@@ -589,8 +436,6 @@ pub const COMPARED_RANGE_DOCUMENTS: usize = 20_000;
 /// The most documents of a range that cannot end earlier, or of which the source has far more than the backup. Each
 /// takes about 300 bytes of memory while the differences are searched.
 pub const COMPARED_RANGE_MAX_DOCUMENTS: usize = 500_000;
-/// The longest `_id` at which a range ends: it is part of a command that reports the progress.
-pub const COMPARED_BOUND_MAX_BYTES: usize = 1024;
 /// The most bytes of one answer of an agent to a comparison: enough for the largest range with `_id`s of 200 bytes.
 pub const COMPARED_ANSWER_MAX_BYTES: usize = 128 * MIB;
 /// Copies from the source wait in memory until they have this size, which fits into the memtable; then they take effect.

@@ -15,6 +15,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::reading::Uuids;
 
+/// Points in time of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
+const PAST_INSTANTS_KEPT: usize = 8;
+
 /// How long a point in time is kept after its last use: about as long as a user examines a mistake.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
@@ -69,7 +72,7 @@ impl Recent {
             expires_at: Instant::now() + KEPT_FOR,
         });
 
-        let max_bytes = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES.get();
+        let max_bytes = PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES.get();
         while entries.iter().map(|kept| kept.data.bytes()).sum::<usize>() > max_bytes {
             let sized = entries
                 .iter()

@@ -45,7 +45,7 @@ mod words;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use headwater_model::{Ts, limits, readable};
+use headwater_model::{Ts, readable};
 use headwater_protocol::incidents::{EvidenceCount, Harm, Incident, IncidentState, LeftRow};
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
@@ -64,6 +64,9 @@ use crate::change_set::ChangeSet;
 use crate::kind::WHOLE;
 use crate::runs::RunId;
 use crate::time::{PAUSE, millis};
+
+/// Incidents of one search whose documents are read, to follow their references. Each needs the data of its own point in time.
+const INCIDENTS_READ_MAX: usize = 4;
 
 /// The history begins this long before the search, so that it shows an hourly job twice.
 pub(crate) const HISTORY_SECONDS: u32 = 3900;
@@ -211,7 +214,7 @@ impl Judgement {
                 None => times.push([since, until]),
             }
         }
-        times.truncate(limits::INCIDENTS_READ_MAX);
+        times.truncate(INCIDENTS_READ_MAX);
 
         // Earlier replacements show whether a value is new. They come last, and so take only the room that remains.
         let before = largest.and_then(|span| times.iter().find(|time| time[0] <= span.first && span.first <= time[1]));

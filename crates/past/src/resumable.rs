@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use headwater_model::limits;
 use headwater_oplog::key::DocumentKey;
 use headwater_point_in_time::naming::Namespaces;
 use headwater_protocol::error::RequestError;
@@ -10,6 +9,9 @@ use headwater_query::Filter;
 
 use crate::dataset::Dataset;
 use crate::lines::Lines;
+
+/// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
+const INDEXED_KEYS_MAX: usize = 16;
 
 /// Work on one instant that remembers how far it has come.
 pub trait Resumable: Send + Sync {
@@ -32,5 +34,5 @@ pub(crate) fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
         .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
     points
         .collect::<Option<BTreeSet<_>>>()
-        .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
+        .filter(|keys| keys.len() <= INDEXED_KEYS_MAX)
 }

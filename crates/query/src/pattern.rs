@@ -22,6 +22,9 @@ use pcre2::bytes::{Regex, RegexBuilder};
 use crate::error::{Result, check_limit, invalid, quoted, unsupported};
 use crate::{QueryError, value};
 
+/// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
+const PATTERN_STACK_MAX_BYTES: usize = limits::MIB;
+
 /// The steps of one call for all start positions together, which take less than a second.
 const CALL_MAX_STEPS: usize = 25 * limits::PATTERN_MAX_STEPS;
 /// The greatest length in each class of texts. PCRE takes a limit only as part of a pattern, which is thus compiled for each class.
@@ -68,7 +71,7 @@ impl Pattern {
         builder
             .utf(true)
             .jit_if_available(true)
-            .max_jit_stack_size(Some(limits::PATTERN_STACK_MAX_BYTES));
+            .max_jit_stack_size(Some(PATTERN_STACK_MAX_BYTES));
         for flag in flags {
             match flag {
                 b'i' => builder.caseless(true),
@@ -167,7 +170,7 @@ impl Pattern {
     }
 
     fn build(&self, source: &str, steps: usize) -> std::result::Result<Regex, pcre2::Error> {
-        let kibibytes = limits::PATTERN_STACK_MAX_BYTES / 1024;
+        let kibibytes = PATTERN_STACK_MAX_BYTES / 1024;
         self.builder
             .build(&format!("(*LIMIT_MATCH={steps})(*LIMIT_HEAP={kibibytes}){source}"))
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::FutureExt;
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
+use headwater_model::{CollectionUuid, ReplicaSetId, Ts};
 use headwater_point_in_time::materialize::PointInTimeData;
 use headwater_point_in_time::plan::Plan;
 use headwater_point_in_time::routing::Routing;
@@ -27,6 +27,11 @@ use super::history::{History, steps};
 use super::materialize::definitions_at;
 use super::members::{Members, refused};
 use super::plan::plan_at;
+
+/// How far after an incomplete point in time a complete one is sought, in seconds. The user waits while that oplog is read.
+const WHOLE_INSTANT_SEARCH_S: u32 = 900;
+/// The points in time that this search tries in each direction. A rename has about so many steps on four shards.
+const WHOLE_INSTANT_TRIES: usize = 12;
 
 /// What is read of a member.
 #[derive(Clone, Copy)]
@@ -338,7 +343,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
     let at = plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until);
 
     // Only a step that concerns the collection can make it whole, so the positions around those steps are tried.
-    let end = Ts::new(at.seconds().saturating_add(limits::WHOLE_INSTANT_SEARCH_S), 0);
+    let end = Ts::new(at.seconds().saturating_add(WHOLE_INSTANT_SEARCH_S), 0);
     let mut changes = BTreeSet::new();
     for (set, plan) in plans {
         // The oplog may be gone, or end in damage. The message then has fewer instants.
@@ -354,7 +359,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
 
     let mut nearest = Vec::new();
     for candidates in [before, after] {
-        for candidate in candidates.into_iter().take(limits::WHOLE_INSTANT_TRIES) {
+        for candidate in candidates.into_iter().take(WHOLE_INSTANT_TRIES) {
             let found = resolve(members, &At::Position(candidate.into()), &Definitions).await;
             let is_whole = |found: &ClusterAtTime<_>| {
                 found

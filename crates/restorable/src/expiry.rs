@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{State, retention};
-use headwater_model::{ReplicaSetId, limits};
+use headwater_model::ReplicaSetId;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+
+/// How often a plan or a read of the past is attempted if its image expires during every attempt.
+const ATTEMPTS_AFTER_EXPIRY: usize = 10;
 
 /// Runs `attempt` again after [`RequestErrorKind::ImageExpired`]. It never returns that kind, so nested calls do not multiply.
 pub async fn retry_if_expired<T, F>(attempt: impl Fn() -> F) -> Result<T, RequestError>
@@ -21,7 +24,7 @@ where
         };
 
         attempts += 1;
-        if attempts == limits::ATTEMPTS_AFTER_EXPIRY {
+        if attempts == ATTEMPTS_AFTER_EXPIRY {
             let message = format!("the backup changed during each of {attempts} attempts: {cause}");
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
@@ -76,7 +79,7 @@ mod tests {
             (vec![ImageExpired; 2], Ok(()), 3),
             (vec![Conflict], Err(Conflict), 1),
             (vec![ImageExpired, NotFound], Err(NotFound), 2),
-            (vec![ImageExpired; 100], Err(Unavailable), limits::ATTEMPTS_AFTER_EXPIRY),
+            (vec![ImageExpired; 100], Err(Unavailable), ATTEMPTS_AFTER_EXPIRY),
         ] {
             let attempts = Cell::new(0);
             let plan = || async {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_model::{Ts, limits};
+use headwater_model::Ts;
 use headwater_oplog::key::DocumentKey;
 use headwater_point_in_time::routing::history::{Change, Step, Watched};
 use headwater_point_in_time::routing::operations::Operation;
@@ -21,6 +21,10 @@ use super::history::steps;
 use super::materialize::definitions_at;
 use super::plan::plan_at;
 use super::shared::intersect;
+
+/// How long after the begin of a backup a running rename or drop is expected to take its next step, in seconds. A transaction
+/// that blocks it lasts a minute at most.
+const OPERATION_SHOWS_WITHIN_S: u32 = 90;
 
 /// Removes the instants that the header describes from the ranges of a `whole` cluster. `members` has each restorable range of
 /// each member, with that member's backup.
@@ -100,7 +104,7 @@ async fn resumption(
 
 /// The position by which an operation that is in progress at `begin` is expected to show in the oplog.
 fn horizon(begin: Ts) -> Ts {
-    Ts::new(begin.seconds().saturating_add(limits::OPERATION_SHOWS_WITHIN_S), 0)
+    Ts::new(begin.seconds().saturating_add(OPERATION_SHOWS_WITHIN_S), 0)
 }
 
 /// When the operations end that a member coordinates at `begin`: `begin` itself if there are none, and [`Ts::MAX`] if one has not

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_model::{Ts, limits};
+use headwater_model::Ts;
 use headwater_point_in_time::plan::{Base, Plan, restorable};
 use headwater_point_in_time::routing::history::{self, Change, Step, Watched};
 use headwater_point_in_time::routing::operations::Operation;
@@ -11,6 +11,9 @@ use headwater_protocol::error::RequestError;
 
 use super::inventory::inventory;
 use super::materialize::definitions_at;
+
+/// How far back the begin of a rename or a drop is looked for, in seconds. It waits for locks only, so it is stuck by then.
+const CATALOG_HISTORY_S: u32 = 6 * 3600;
 
 /// The steps after an image, up to a position.
 pub async fn steps(set: &ReplicaSetContext, base: &Base, until: Ts) -> Result<Vec<Step>, RequestError> {
@@ -54,7 +57,7 @@ impl History {
         });
 
         // The last image before the limit is the oldest one that is of use.
-        let limit = plan.until.seconds().saturating_sub(limits::CATALOG_HISTORY_S);
+        let limit = plan.until.seconds().saturating_sub(CATALOG_HISTORY_S);
         let oldest_useful = earlier.iter().rposition(|base| base.at.ts.seconds() <= limit);
         earlier.drain(..oldest_useful.unwrap_or(0));
 

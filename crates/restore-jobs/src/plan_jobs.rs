@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_host::Host;
-use headwater_model::{DeploymentName, eviction, limits};
+use headwater_model::{DeploymentName, eviction};
 use headwater_protocol::admin::{At, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use parking_lot::Mutex;
@@ -18,6 +18,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::planner::{FixedPlan, PlanProgress, Planned};
+
+/// Plans of one deployment that a daemon makes at once. Each may hold a memtable.
+const PLANS_RUNNING_MAX: usize = 8;
+/// Plans that a daemon keeps for the order that follows them, at up to `RESTORE_TEXT_MAX_BYTES` each.
+const PLANS_KEPT: usize = 64;
 
 /// How long a request waits for a plan. Clients stop waiting after two minutes without an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
@@ -98,11 +103,8 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
             return Ok((job.clone(), true));
         }
 
-        if of_deployment().filter(|job| job.outcome.borrow().is_none()).count() >= limits::PLANS_RUNNING_MAX {
-            let message = format!(
-                "{} restores of {name} are being planned; try again",
-                limits::PLANS_RUNNING_MAX
-            );
+        if of_deployment().filter(|job| job.outcome.borrow().is_none()).count() >= PLANS_RUNNING_MAX {
+            let message = format!("{} restores of {name} are being planned; try again", PLANS_RUNNING_MAX);
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
 
@@ -176,7 +178,7 @@ impl ShownPlans {
             plan,
             shown_at: Instant::now(),
         });
-        if shown.len() > limits::PLANS_KEPT
+        if shown.len() > PLANS_KEPT
             && let Some(oldest) = eviction::victim(shown.iter().map(|entry| &entry.deployment).zip(0..))
         {
             shown.remove(oldest);
@@ -229,12 +231,12 @@ mod tests {
         }
         assert_eq!((requests, begun.load(Ordering::Relaxed)), (10, 1));
 
-        let names = Vec::from_iter((0..=limits::PLANS_RUNNING_MAX).map(|n| format!("db{n}.*")));
+        let names = Vec::from_iter((0..=PLANS_RUNNING_MAX).map(|n| format!("db{n}.*")));
         let answers = futures::future::join_all(names.iter().map(|name| ask(&jobs, &begun, name))).await;
         let waiting = answers
             .iter()
             .filter(|answer| answer.as_ref().is_err_and(|refusal| refusal.still_planning));
-        assert_eq!(waiting.count(), limits::PLANS_RUNNING_MAX);
+        assert_eq!(waiting.count(), PLANS_RUNNING_MAX);
         sleep(KEPT_FOR).await;
         assert_eq!((Arc::strong_count(&begun), jobs.0.lock().len()), (1, 0));
     }

@@ -22,6 +22,9 @@ use headwater_model::{DeploymentName, Incarnation, Optime, Phase, ReplicaSetId, 
 use headwater_point_in_time::plan::ContiguousRange;
 use headwater_restorable::undamaged;
 
+/// Kept snapshots that are named as lacking in a copy, for each replica set. Every transfer records them again.
+const COPY_LACKING_NAMED: usize = 16;
+
 /// The backups in a store.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
@@ -407,7 +410,7 @@ impl Contents {
         });
         lacking
             .map(|((_, id), _)| id.clone())
-            .take(limits::COPY_LACKING_NAMED)
+            .take(COPY_LACKING_NAMED)
             .collect()
     }
 

@@ -11,6 +11,12 @@ use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_store::objects::{Objects, StoreError};
 use tokio::time::Instant;
 
+/// Packs of a copy that are deleted between two transfers of oplog: some seconds in a distant bucket.
+const COPY_DELETIONS_PER_TURN: usize = 200;
+/// Rejected deletions after which the other packs of a replica set count as too young. One would let a single pack with a legal
+/// hold keep them all.
+const COPY_REJECTIONS_PER_SET: usize = 16;
+
 const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
 
 /// Remembers where the copy has rejected deletions, and until when no more are tried there.
@@ -41,7 +47,7 @@ impl Deletions {
     }
 
     async fn delete_packs(&mut self, objects: &dyn Objects, state: &mut State) -> Result<(), StoreError> {
-        let mut requests_left = limits::COPY_DELETIONS_PER_TURN;
+        let mut requests_left = COPY_DELETIONS_PER_TURN;
         for set in in_turn(state.grooms.keys(), self.last_set.as_ref()) {
             let has_none = state
                 .grooms
@@ -113,7 +119,7 @@ async fn delete_oldest(
             Err(StoreError::Immutable { .. }) => rejections += 1,
             Err(error) => return Err(error),
         }
-        if rejections == limits::COPY_REJECTIONS_PER_SET {
+        if rejections == COPY_REJECTIONS_PER_SET {
             break;
         }
     }

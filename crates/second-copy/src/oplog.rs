@@ -12,13 +12,16 @@ use headwater_backup::oplog_gaps::gaps;
 use headwater_cluster::{ImageRef, State, retention};
 use headwater_daemon_context::context::NodeContext;
 use headwater_daemon_context::read_damage::suspect_oplog;
-use headwater_model::{Incarnation, Optime, ReplicaSetId, limits};
+use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_oplog::touched;
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, OtherOplogs, Walked};
 use headwater_store::repository::Repository;
 
 use super::blocks::{Maintained, Share};
+
+/// Segments of one oplog that are copied before the others have their turn: about 100 MB.
+const COPY_SEGMENTS_PER_TURN: usize = 4;
 
 /// The result of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +46,7 @@ async fn continue_oplog(
         return Ok(Transfer::Complete);
     };
 
-    for _ in 0..limits::COPY_SEGMENTS_PER_TURN {
+    for _ in 0..COPY_SEGMENTS_PER_TURN {
         let tip = own.range().map(|(_, tip)| tip);
         if tip >= Some(end) {
             return Ok(Transfer::Complete);

@@ -28,6 +28,12 @@ use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
 use crate::{app_data, secrets};
 
+/// The oplog frames of one deployment that a daemon holds in memory, and at least as much of its other frames: two of the
+/// largest, or twelve usual sync slices.
+const FRAMES_PER_DEPLOYMENT_BYTES: usize = 2 * limits::FRAME_MAX_BYTES;
+/// All deployments together get so many such shares, so that two stalled ones leave a full share to the others.
+const FRAME_SHARES: usize = 3;
+
 /// The largest body of a caller without a key. The code of a sign-in has a few kilobytes at most.
 const KEYLESS_MAX_BYTES: usize = 16 << 10;
 /// The largest JSON body, without the rules of a restore.
@@ -67,11 +73,11 @@ fn is_oplog_path(path: &str) -> bool {
 
 impl FrameBudget {
     pub(crate) fn new(parallelism: Parallelism) -> FrameBudget {
-        let shares = |each: usize| Shares::new(limits::FRAME_SHARES * each, each);
+        let shares = |each: usize| Shares::new(FRAME_SHARES * each, each);
         let slices = parallelism.slices_stored();
         FrameBudget {
-            oplog_bytes: shares(limits::FRAMES_PER_DEPLOYMENT_BYTES),
-            document_bytes: shares(limits::FRAMES_PER_DEPLOYMENT_BYTES.max(slices * limits::SYNC_SLICE_TARGET_BYTES)),
+            oplog_bytes: shares(FRAMES_PER_DEPLOYMENT_BYTES),
+            document_bytes: shares(FRAMES_PER_DEPLOYMENT_BYTES.max(slices * limits::SYNC_SLICE_TARGET_BYTES)),
             all: Arc::new(Semaphore::new(slices + FRAMES_FOR_OPLOG)),
             documents: Arc::new(Semaphore::new(slices)),
         }

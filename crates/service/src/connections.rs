@@ -10,6 +10,9 @@ use futures::future::{AbortHandle, abortable};
 use headwater_model::{eviction, limits};
 use parking_lot::Mutex;
 
+/// Beyond so many connections, each new one closes another. The rest is room for those that are being closed.
+const CONNECTIONS_KEPT: usize = limits::CONNECTIONS_MAX - 32;
+
 /// Who has last used a connection.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
@@ -71,7 +74,7 @@ impl Connections {
 
 impl Table {
     fn add(&mut self, from: Option<SocketAddr>, close: AbortHandle) -> Id {
-        if self.open.len() >= limits::CONNECTIONS_KEPT
+        if self.open.len() >= CONNECTIONS_KEPT
             && let Some((_, id)) =
                 eviction::victim(self.open.iter().map(|(id, open)| (&open.owner, (open.last_used, *id))))
             && let Some(OpenConnection { owner, close, .. }) = self.open.remove(&id)

@@ -62,6 +62,9 @@ use state::State;
 pub use stats::PackStats;
 pub use verify::{PackVerdict, StoredBlocks};
 
+/// Requests for the blocks of one replica set that are read ahead at once: a sixteenth of `OPEN_FILES_WANTED`.
+const READ_AHEAD_REQUESTS_MAX: usize = 256;
+
 /// Limits of a pack store.
 #[derive(Clone, Copy, Debug)]
 pub struct PackSettings {
@@ -217,7 +220,7 @@ impl PackStore {
             fence,
             state: Mutex::new(State::without(condemned)),
             cache: Mutex::new(BlockCache::new(settings.cache_bytes)),
-            reads_ahead: Semaphore::new(limits::READ_AHEAD_REQUESTS_MAX),
+            reads_ahead: Semaphore::new(READ_AHEAD_REQUESTS_MAX),
         });
         Arc::new(PackStore {
             inner,

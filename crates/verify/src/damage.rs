@@ -39,6 +39,9 @@ use super::finding::Finding;
 use super::from_copies::heal_blocks;
 use super::living::living_images;
 
+/// Ranges of documents that are listed for one damaged object; the others are only counted.
+const LOST_RANGES_KEPT: usize = 16;
+
 /// How a finding was handled.
 pub(super) struct RecordedDamage {
     /// The result, for users.
@@ -291,9 +294,9 @@ fn describe_ranges(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
     let mut lines: Vec<String> = ranges.into_iter().map(line).collect();
     lines.dedup();
 
-    if lines.len() > limits::LOST_RANGES_KEPT {
-        let more = lines.len() - limits::LOST_RANGES_KEPT;
-        lines.truncate(limits::LOST_RANGES_KEPT);
+    if lines.len() > LOST_RANGES_KEPT {
+        let more = lines.len() - LOST_RANGES_KEPT;
+        lines.truncate(LOST_RANGES_KEPT);
         lines.push(format!("and {more} more"));
     }
     lines

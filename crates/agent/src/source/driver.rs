@@ -19,13 +19,16 @@ use super::error::SourceError;
 
 use crate::repeats::repeated;
 
+/// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
+const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
+
 /// A reply of the driver.
 pub type Reply = mongodb::raw_batch_cursor::RawBatch;
 
 const SELECT_WITHIN: Duration = Duration::from_secs(10);
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const MAX_POOL_SIZE: u32 = 64;
-const IDLE_FOR: Duration = Duration::from_secs(headwater_model::limits::SOURCE_CONNECTION_IDLE_SECONDS);
+const IDLE_FOR: Duration = Duration::from_secs(SOURCE_CONNECTION_IDLE_SECONDS);
 /// How long to wait for a member with the requested tags, since servers answer one after another.
 const TAGGED_WITHIN: Duration = Duration::from_secs(3);
 

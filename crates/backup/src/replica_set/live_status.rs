@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{Epoch, Incarnation, Namespace, Optime, Ts, limits};
+use headwater_model::{Epoch, Incarnation, Namespace, Optime, Ts};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamProblem};
 use headwater_protocol::comparison::CompareOrder;
@@ -14,6 +14,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::loss::shards::History;
+
+/// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
+const UNKNOWN_OPTIONS_MAX: usize = 8;
 
 /// The last report of an agent about a replica set.
 #[derive(Clone, Debug, Default)]
@@ -227,7 +230,7 @@ impl LiveStatus {
     pub fn record_unknown_option(&self, name: &str) {
         let known = &mut self.lock().unknown_options;
         known.retain(|_, last_seen| last_seen.elapsed() < UNKNOWN_OPTION_LASTS);
-        if known.len() < limits::UNKNOWN_OPTIONS_MAX {
+        if known.len() < UNKNOWN_OPTIONS_MAX {
             // The name becomes a part of an alert's id, so its length is limited.
             known.insert(format!("{name:.64}"), Instant::now());
         }

@@ -26,6 +26,12 @@ use crate::replica_set::blocks::{blocks, manifest, reference};
 use crate::replica_set::head_requests::WrittenImage;
 use crate::replica_set::live_status::AgentReport;
 
+/// Compactions of one head that run at once. While one takes hours, the second merges the layers that pile up above it, and the
+/// third those above the second.
+const COMPACTIONS_AT_ONCE: usize = 3;
+/// Small collections that are compacted at once, so that they do not each wait for a bucket.
+const COLLECTIONS_AT_ONCE: usize = 16;
+
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
 const CAPPED_SLACK_PERCENT: u64 = 50;
 
@@ -150,7 +156,7 @@ impl HeadStore {
             self.flush = Some(self.start_flush(job));
         }
 
-        if self.compactions.len() < limits::COMPACTIONS_AT_ONCE && self.flush.is_none() {
+        if self.compactions.len() < COMPACTIONS_AT_ONCE && self.flush.is_none() {
             let running = self.compactions.iter().flat_map(|compaction| &compaction.jobs);
             if let Some(jobs) = CompactionJob::batches(self.head.plan_compaction_beside(running)).next() {
                 self.start_compaction(jobs);
@@ -224,7 +230,7 @@ impl HeadStore {
         let task = self.set.ctx.host.spawn_watched(async move {
             let done = stream::iter(to_run)
                 .map(move |job| job.run(blocks.clone()))
-                .buffered(limits::COLLECTIONS_AT_ONCE)
+                .buffered(COLLECTIONS_AT_ONCE)
                 .try_collect()
                 .await?;
             if is_erasing {

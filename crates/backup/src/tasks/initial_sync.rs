@@ -38,6 +38,12 @@ use crate::tasks::initial_sync_merge::InitialSyncMerge;
 use crate::tasks::oplog_apply::apply_slice;
 use crate::tasks::resync_losses;
 
+/// Collections that the validation reads at once, so that thousands of small ones do not each wait for the store.
+const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
+/// How often an initial sync reads doubtful documents again. One or two reads settle them, unless the source has no snapshot reads and
+/// changes a document during every read; that must not keep the backup from starting.
+const DOUBTFUL_ROUNDS_MAX: u32 = 5;
+
 /// The actor that builds a head from an initial sync.
 pub struct SyncActor {
     set: Arc<ReplicaSetContext>,
@@ -225,7 +231,7 @@ impl SyncActor {
         let can_read_at_position = head_store.head.source_reads_the_past() && head_store.head.replay_from() == position;
         let at = can_read_at_position.then_some(position);
 
-        let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
+        let gives_up = !doubtful.is_empty() && self.doubtful_rounds == DOUBTFUL_ROUNDS_MAX;
         if gives_up || head_store.head.has_unlisted_doubts() {
             tracing::warn!(
                 "initial sync: some documents changed too often to be read again, and may have their fields in another order \
@@ -442,7 +448,7 @@ async fn validate_head(head: &Head, parallelism: Parallelism) -> Result<(), Work
         };
         (collection, head.audit(collection.uuid(), sample).await)
     });
-    let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
+    let mut audits = audits.buffered(VALIDATE_COLLECTIONS_AT_ONCE);
 
     while let Some((collection, audited)) = audits.next().await {
         let audited = audited?;

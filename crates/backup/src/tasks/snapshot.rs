@@ -11,12 +11,15 @@ use headwater_cluster::{Command, Snapshot, State, checkpoints};
 use headwater_daemon_context::submit::submit;
 use headwater_daemon_context::work::{Gauge, NextStep, Work, WorkError};
 use headwater_host::Host;
-use headwater_model::{Incarnation, SnapshotId, limits};
+use headwater_model::{Incarnation, SnapshotId};
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{HeadOwner, image_from};
 use crate::replica_set::live_status::Uncovered;
+
+/// How long a snapshot waits for collections that are being copied: enough for some gigabytes.
+const SNAPSHOT_AWAITS_COPY_MS: i64 = 120_000;
 
 /// How long the owner of the head may take to write an image before it is asked again.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -104,7 +107,7 @@ impl SnapshotActor {
         live.uncovered()
             .is_some_and(|(_, uncovered)| matches!(uncovered, Uncovered::Missing(_)))
             && live.last_report().is_streamed()
-            && waited_ms.abs() < limits::SNAPSHOT_AWAITS_COPY_MS
+            && waited_ms.abs() < SNAPSHOT_AWAITS_COPY_MS
     }
 
     /// Whether anything was stored since the newest snapshot. Without that, another one would show the same point in time and

@@ -20,6 +20,9 @@ use crate::error::HeadError;
 use crate::touched;
 use crate::tree::Expected;
 
+/// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.
+const COMPACT_CHEAP_FACTOR: u64 = 4;
+
 /// Rewriting this much counts as cheap, however small the changes are.
 const ALWAYS_CHEAP_BYTES: u64 = limits::MIB as u64;
 
@@ -56,7 +59,7 @@ impl CompactionJob {
                 return Some(u64::MAX);
             }
         }
-        Some(limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + ALWAYS_CHEAP_BYTES)
+        Some(COMPACT_CHEAP_FACTOR * self.bytes_of_change() + ALWAYS_CHEAP_BYTES)
     }
 
     /// The survey threshold after this job; `None` if the job did not consider a full compaction.
@@ -76,7 +79,7 @@ impl CompactionJob {
             return Some(survey_threshold);
         }
         // A full compaction was too costly or met a lost block. The next survey waits until the changes have grown by a fraction.
-        Some(changes + changes / limits::COMPACT_CHEAP_FACTOR)
+        Some(changes + changes / COMPACT_CHEAP_FACTOR)
     }
 
     /// The bytes of all layers above the bottom.
@@ -86,6 +89,6 @@ impl CompactionJob {
 
     /// Whether all changes together are small compared to the bottom layer.
     fn changes_are_small(&self) -> bool {
-        self.layers[0].plain && self.bytes_of_change() < self.layers[0].root.bytes / limits::COMPACT_CHEAP_FACTOR
+        self.layers[0].plain && self.bytes_of_change() < self.layers[0].root.bytes / COMPACT_CHEAP_FACTOR
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bson::rawdoc;
 use headwater_model::owner::Role;
-use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::SeriesForm;
 use headwater_oplog::effect::Effect;
 use headwater_oplog::entry;
@@ -13,6 +13,9 @@ use headwater_protocol::error::RequestError;
 use headwater_store::oplog_store::OplogReader;
 
 use crate::materialize::PointInTimeData;
+
+/// Changes of a member's catalog that are read between two of its images; each takes about 200 bytes of memory.
+const CATALOG_STEPS_MAX: usize = 1_000_000;
 
 /// A name, and the collection that has it on one member.
 pub type Binding = (Namespace, CollectionUuid);
@@ -126,8 +129,8 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
             steps.extend(changes.map(|change| Step { at, change }));
         }
 
-        if steps.len() > limits::CATALOG_STEPS_MAX {
-            let limit = limits::CATALOG_STEPS_MAX;
+        if steps.len() > CATALOG_STEPS_MAX {
+            let limit = CATALOG_STEPS_MAX;
             return Err(RequestError::invalid(format!(
                 "the catalog changed more than {limit} times between a snapshot and {until}; choose a snapshot"
             )));

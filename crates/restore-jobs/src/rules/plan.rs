@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use headwater_backup::replica_set::scratch::scratch_in_memory;
-use headwater_model::{CollectionUuid, Feature, Level, limits, readable};
+use headwater_model::{CollectionUuid, Feature, Level, readable};
 use headwater_point_in_time::materialize::Extent;
 use headwater_point_in_time::routing::Repeats;
 use headwater_point_in_time::rules::{Origin, RuleSet, Ruled, warnings};
@@ -14,6 +14,9 @@ use headwater_restorable::subject::Subject;
 
 use crate::open::Opening;
 use crate::target::RestoreContents;
+
+/// The documents on which a plan tries its rules. A user waits for them, and a bucket gives so many in a few seconds.
+const RULES_TRIAL_BYTES: u64 = 64 << 20;
 
 /// The rules of a request whose point in time is fixed.
 pub(crate) struct Trial<'a> {
@@ -62,7 +65,7 @@ impl Trial<'_> {
     /// Rejects the plan, or adds the rules to it.
     pub async fn run(&self, ruled: &Ruled, view: &mut RestorePlanView) -> Result<(), RequestError> {
         let mut shown = ruled.rules.view(self.rules);
-        ruled.try_for_plan(&mut shown, limits::RULES_TRIAL_BYTES).await?;
+        ruled.try_for_plan(&mut shown, RULES_TRIAL_BYTES).await?;
         view.rules = Some(shown);
 
         let level = self.subject.anchor().ctx.control.state().level;

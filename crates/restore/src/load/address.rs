@@ -5,13 +5,19 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use headwater_host::shares::Shares;
-use headwater_model::limits::{CERTIFICATE_READ_SECONDS, CERTIFICATE_READS_MAX, CERTIFICATE_READS_PER_DEPLOYMENT};
 use headwater_mongo::route::{self, ConnectError, Connection};
 use headwater_mongo::{ConnectionString, message};
 use mongodb::Client;
 use mongodb::error::Error;
 use mongodb::options::{ClientOptions, Tls};
 use tokio::sync::OnceCell;
+
+/// Threads that read the certificate files of targets at once. A mount that hangs keeps them, so they are an eighth of the pool.
+const CERTIFICATE_READS_MAX: usize = 64;
+/// Such threads for one deployment. A read takes a millisecond unless it hangs, so it needs few.
+const CERTIFICATE_READS_PER_DEPLOYMENT: usize = 4;
+/// How long a request waits for such a file: half of the time that a plan may take.
+const CERTIFICATE_READ_SECONDS: u64 = 30;
 
 /// The connection to a target. It is made at its first use, since a restore waits for a target that is still starting.
 #[derive(Debug)]

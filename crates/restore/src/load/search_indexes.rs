@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bson::{Document, doc};
-use headwater_model::{Namespace, limits};
+use headwater_model::Namespace;
 use headwater_point_in_time::naming::Chosen;
 use headwater_point_in_time::search::SearchIndex;
 use tokio::time::Instant;
@@ -21,6 +21,9 @@ use super::prepare::Survey;
 use super::target::{code, error_code};
 use super::{Load, LoadError, Settings, Stage, Target, is_user_collection};
 use crate::load::error::list_some;
+
+/// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
+const SEARCH_INDEX_DELETION_S: u64 = 300;
 
 /// The states of a listed index from which it does not become queryable.
 const DEAD: [&str; 3] = ["DOES_NOT_EXIST", "DELETING", "FAILED"];
@@ -204,7 +207,7 @@ async fn drop_and_create(target: &Target, index: &SearchIndex) -> Result<Option<
         };
     }
 
-    let deadline = Instant::now() + Duration::from_secs(limits::SEARCH_INDEX_DELETION_S);
+    let deadline = Instant::now() + Duration::from_secs(SEARCH_INDEX_DELETION_S);
     while is_taken(target, index).await? {
         if Instant::now() > deadline {
             return Ok(Some(format!("{TAKEN}, and is still being deleted")));

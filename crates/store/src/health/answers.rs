@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::limits::{STORE_SILENT_S, STORE_SLOWEST_BYTES_PER_SECOND};
+use headwater_model::limits::STORE_SLOWEST_BYTES_PER_SECOND;
 use tokio::time::Instant;
 
 use super::wakes::Wakes;
 use crate::layout::StoreSelector;
+
+/// A store that gives no answer for so many seconds is unreachable. A MongoDB store elects a primary within less, and the
+/// alert still opens within a minute.
+const STORE_SILENT_S: u64 = 30;
 
 /// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
 const RETRIED_WITHIN: Duration = Duration::from_secs(20);

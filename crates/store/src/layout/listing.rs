@@ -4,11 +4,13 @@
 //! module chooses the requests that avoid them, and a backend only answers these.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use headwater_model::limits;
 
 use super::replica_set::LISTINGS;
 use super::{REPLICA_SETS, images, oplog, saved_listing};
 use crate::objects::{ObjectMeta, Part, StoreError};
+
+/// Directories of a bucket that are listed at once: those of 1000 deployments then take a quarter of a minute on a distant one.
+const LISTINGS_AT_ONCE: usize = 16;
 
 /// What a listing has found in one directory.
 pub struct Level {
@@ -40,7 +42,7 @@ async fn descend(lister: &dyn Lister, prefix: &str, part: Part<'_>) -> Result<Ve
     let mut directories = vec![prefix.to_owned()];
     while !directories.is_empty() {
         let levels = stream::iter(std::mem::take(&mut directories)).map(|directory| level(lister, directory, part));
-        let mut levels = levels.buffered(limits::LISTINGS_AT_ONCE);
+        let mut levels = levels.buffered(LISTINGS_AT_ONCE);
         while let Some(level) = levels.try_next().await? {
             all.extend(level.objects);
             directories.extend(level.below);

@@ -15,6 +15,11 @@ use super::state::BlockState;
 use super::{Inner, format};
 use crate::blocks::{Fetched, ReadPattern};
 
+/// The longest gap between scattered blocks that is read to save a request. MinIO spends as long on a request as on a megabyte.
+const SCATTERED_GAP_MAX_BYTES: u64 = 512 << 10;
+/// The gaps of a batch have at most so many times the stored bytes of its blocks, which bounds memory and billed traffic.
+const SCATTERED_GAPS_FACTOR: u64 = 3;
+
 /// Bytes of a pack that one request reads.
 #[derive(Debug, PartialEq)]
 struct Extent {
@@ -93,10 +98,10 @@ fn bridge_gaps(extents: Vec<Extent>) -> Vec<Extent> {
     }
     gaps.sort_unstable();
 
-    let mut budget = limits::SCATTERED_GAPS_FACTOR * extents.iter().map(Extent::bytes).sum::<u64>();
+    let mut budget = SCATTERED_GAPS_FACTOR * extents.iter().map(Extent::bytes).sum::<u64>();
     let mut joins_previous = vec![false; extents.len()];
     for (bytes, index) in gaps {
-        if bytes > budget.min(limits::SCATTERED_GAP_MAX_BYTES) {
+        if bytes > budget.min(SCATTERED_GAP_MAX_BYTES) {
             break;
         }
         budget -= bytes;

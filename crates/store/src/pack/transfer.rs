@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headwater_model::{BlockId, limits};
+use headwater_model::BlockId;
 
 use super::PackStore;
 use crate::blocks::{Blocks, ReadPattern};
 use crate::objects::StoreError;
+
+/// Blocks that are read together for a copy: some MiB, which are mostly one request.
+const COPY_BLOCKS_AT_ONCE: usize = 32;
 
 impl PackStore {
     /// Reads and verifies blocks of `source`, and makes them durable here unless they are. Returns those that are missing or
@@ -18,7 +21,7 @@ impl PackStore {
         let mut pack_bytes = 0;
         source.load_new_packs().await?;
 
-        for ids in ids.chunks(limits::COPY_BLOCKS_AT_ONCE) {
+        for ids in ids.chunks(COPY_BLOCKS_AT_ONCE) {
             let mut ahead = source.read_ahead(ids.to_vec(), ReadPattern::Bulk).await.into_iter();
             let mut raws = Vec::new();
             for &id in ids {

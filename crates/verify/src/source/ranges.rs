@@ -21,6 +21,9 @@ use headwater_protocol::comparison::{CompareRead, ContentDigest, DocumentsRead, 
 
 use super::sides::HeadPosition;
 
+/// The longest `_id` at which a range ends: it is part of a command that reports the progress.
+const COMPARED_BOUND_MAX_BYTES: usize = 1024;
+
 /// A collection that is compared.
 #[derive(Clone)]
 pub(super) struct ComparedCollection {
@@ -105,7 +108,7 @@ fn may_begin_range(order: Order, document: &[u8]) -> bool {
             Order::Unknown => false,
         };
         // Servers reject the greatest value as a lower bound.
-        is_ordered && id.kind != kind::MAX_KEY && id.value.len() <= limits::COMPARED_BOUND_MAX_BYTES
+        is_ordered && id.kind != kind::MAX_KEY && id.value.len() <= COMPARED_BOUND_MAX_BYTES
     })
 }
 

@@ -31,6 +31,9 @@ use super::{due_sweep, record_sweep, report_removed};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
 
+/// A groom ends once so many packs of a replica set wait for the store to allow their deletion: the control state lists them.
+const UNDELETED_PACKS_MAX: usize = 1024;
+
 /// How long the owner of the head may take to write an image, unless it goes on writing blocks.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// The pause before the head is asked again: its shortest back-off.
@@ -136,7 +139,7 @@ async fn carry_out(
         }
         report_removed(set, record, &gone).await?;
         undeleted += packs.len() - gone.len();
-        if undeleted >= limits::UNDELETED_PACKS_MAX {
+        if undeleted >= UNDELETED_PACKS_MAX {
             break;
         }
     }

@@ -8,13 +8,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::Backoff;
-use headwater_model::limits::STORE_RETRY_SECONDS;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 
 use super::client::is_certificate_error;
 use super::pages::Truncated;
+
+/// How long a request to a bucket is repeated after its first failure. Callers have limits of their own, and another daemon
+/// may take over.
+const STORE_RETRY_SECONDS: u64 = 30;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// A service that is back is used again within this time.
