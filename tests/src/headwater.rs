@@ -423,11 +423,11 @@ fn http_client() -> Result<reqwest::Client> {
     Ok(builder.redirect(reqwest::redirect::Policy::none()).build()?)
 }
 
-/// Finds the program beside a test: tests are in `target/PROFILE/deps`, programs in `target/PROFILE`.
+/// Finds the program beside a test: tests are in `target/PROFILE/build/PACKAGE/HASH/out`, programs in `target/PROFILE`.
 fn built_beside(test: &Path) -> Option<PathBuf> {
     let folder = test.parent()?;
-    let profile = if folder.ends_with("deps") {
-        folder.parent()?
+    let profile = if folder.ends_with("out") {
+        folder.ancestors().nth(4)?
     } else {
         folder
     };
