@@ -215,7 +215,7 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     let place = Place::new(&live.env.new_folder("alone")?)?;
     // That test removes a node, and gives an agent the address of the daemon as a source, where it does not speak HTTP.
     live.env.expect_error("this node was removed from its cluster");
-    live.env.expect_error("request parse error");
+    live.env.expect_error("Request parse error");
     let (recovered, ()) = tokio::try_join!(
         step(
             "configured_by_a_settings_file",
