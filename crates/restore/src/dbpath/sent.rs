@@ -4,12 +4,11 @@ use bson::{Bson, Document, doc};
 use headwater_dbpath::Error;
 use headwater_dbpath::stream::{Frame, Witness};
 use headwater_model::{Namespace, limits};
-use headwater_oplog::raw::{self, split_document};
+use headwater_oplog::raw::split_document;
 use headwater_point_in_time::definitions;
 use headwater_point_in_time::naming::BUCKETS;
 
 use crate::load::data_collection::DataCollection;
-use crate::load::target::is_unreadable;
 use crate::load::withheld::WITHHELD;
 use crate::load::{LoadError, Target};
 use crate::read_back::{self, Digest, Fingerprints, SentDocuments};
@@ -111,20 +110,8 @@ impl SentCollection {
 
     async fn validate(&self, target: &Target) -> Result<Document, LoadError> {
         let command = doc! { "validate": &self.stored_as.coll, "full": true };
-        let error = match target.try_run(&self.stored_as.db, &command).await {
-            Ok(reply) => return Ok(reply),
-            Err(error) => error,
-        };
-
-        // The driver rejects a reply that quotes a key or the name of an index which is not UTF-8.
-        if is_unreadable(&error)
-            && let Some(reply) = error.server_response()
-            && raw::find(reply.as_bytes(), "valid").is_ok_and(|valid| valid.is_some())
-            && let Ok(reply) = definitions::decode(reply.as_bytes())
-        {
-            return Ok(reply);
-        }
-        Err(target.error(&format!("validate of {}", self.stored_as), &error))
+        let reply = target.try_run(&self.stored_as.db, &command).await;
+        reply.map_err(|error| target.error(&format!("validate of {}", self.stored_as), &error))
     }
 }
 

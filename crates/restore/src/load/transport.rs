@@ -29,6 +29,12 @@ impl Target {
     pub(super) async fn send(&self, db: &str, command: RawDocumentBuf) -> Result<Document, Error> {
         match &self.transport {
             Some(transport) => exchange(transport.as_ref(), db, &command, None).await,
+            // That reply quotes keys and names of indexes, which the driver rejects unless they are UTF-8.
+            None if command.get_str("validate").is_ok() => {
+                let database = self.client().await?.database(db);
+                let reply = database.run_raw_command(command).as_raw().await?;
+                definitions::decode(reply.as_bytes()).map_err(Error::custom)
+            }
             None => self.client().await?.database(db).run_raw_command(command).await,
         }
     }
