@@ -113,7 +113,9 @@ impl Oracle {
         let mut command = doc! { "find": "c", "hint": { "$natural": 1 }, "limit": 100_000, "batchSize": 100_000 };
         command.extend(question.clone());
         let reply = self.wire.ask_raw(DB, &command).await?;
-        if let Ok(error) = reply.get_str("errmsg") {
+        if reply.get_f64("ok")? == 0.0 {
+            // The server may cut a character of the question that it quotes.
+            let error = reply.get_str("errmsg").unwrap_or("a message that is not UTF-8");
             return Ok(Err(error.to_owned()));
         }
         let mut documents = Vec::new();
