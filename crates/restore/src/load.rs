@@ -89,7 +89,7 @@ pub use target::{OnBlocked, Target};
 pub use transaction::{Transaction, start_transaction};
 
 use create::CreatePlan;
-pub(crate) use create::{index_label, portable_index, replace_nan_expiry, widen_capped};
+pub(crate) use create::{index_label, make_expiry_creatable, portable_index, replace_nan_expiry, widen_capped};
 use features::Features;
 use outcomes::Outcomes;
 use prepare::{Survey, databases, free_bytes, names_in, needs_a_name};

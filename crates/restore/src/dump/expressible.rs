@@ -10,7 +10,7 @@ use headwater_point_in_time::definitions;
 use headwater_point_in_time::naming::{Chosen, Item, Kind};
 use headwater_point_in_time::timeseries::{automatic_index, seen_index};
 
-use crate::load::{index_label, replace_nan_expiry, widen_capped};
+use crate::load::{index_label, make_expiry_creatable, widen_capped};
 
 /// Names that denote a type if they are the first of a document.
 const TYPES: [&str; 18] = [
@@ -123,9 +123,16 @@ fn widen(item: &mut Item) -> Option<String> {
     let mut bounds = widen_capped(&mut options, data)?;
     data.options = options;
 
-    bounds.insert("collMod", &name.coll);
+    // A document displays its strings without escapes.
+    let collection = serde_json::Value::from(name.coll.as_str());
+    bounds.remove("collMod");
+    let fields: String = bounds
+        .iter()
+        .map(|(field, bound)| format!(r#", "{field}": {bound}"#))
+        .collect();
+    let command = format!(r#"{{ "collMod": {collection}{fields} }}"#);
     Some(format!(
-        "{name} holds more than its bounds, so the dump widens them; once it is restored, this command sets them again: {bounds}"
+        "{name} holds more than its bounds, so the dump widens them; once it is restored, this command sets them again: {command}"
     ))
 }
 
@@ -143,7 +150,7 @@ fn leave_out(item: &mut Item) -> Vec<String> {
     }
 
     data.change_indexes(|indexes| {
-        indexes.iter_mut().for_each(replace_nan_expiry);
+        indexes.iter_mut().for_each(make_expiry_creatable);
         indexes.retain(|index| {
             let is_written = !index.values().any(is_inexpressible);
             if !is_written {

@@ -252,14 +252,19 @@ fn pin_index_options(mut index: Document, options: &Document) -> Document {
     if options.contains_key("collation") && !index.contains_key("collation") && !is_of_version_1(&index) {
         index.insert("collation", doc! { "locale": "simple" });
     }
-    replace_nan_expiry(&mut index);
+    make_expiry_creatable(&mut index);
+    index
+}
+
+/// Rewrites an index with an expiry that a server lists, but would reject or misread in that form.
+pub(crate) fn make_expiry_creatable(index: &mut Document) {
+    replace_nan_expiry(index);
     // The server rejects an expiry together with the two fields that it lists as the key of a text index.
     if index.contains_key("expireAfterSeconds")
-        && let Some(key) = text_key(&index)
+        && let Some(key) = text_key(index)
     {
         index.insert("key", key);
     }
-    index
 }
 
 /// Replaces an expiry of NaN: some servers treat it as 0 and delete every document, newer ones never delete any.

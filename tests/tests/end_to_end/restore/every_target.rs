@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, doc};
 use futures::TryStreamExt;
 use headwater_testkit::until_with_backoff;
@@ -83,6 +83,16 @@ async fn fill(client: &Client) -> Result<()> {
         {createIndexes: 'datakeys', indexes: [{key: {keyAltNames: 1}, name: 'names', unique: true}]}";
     commands(client, "admin", vault).await?;
     define(client, &mut SmallRng::seed_from_u64(1), 0, 12, Kinds::Dumpable).await
+}
+
+/// Pastes the command that the remarks of a dump give for each capped collection that it has widened.
+async fn set_bounds_as_advised(target: &Client, done: &Value) -> Result<()> {
+    let remarks = done["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    for (about, command) in remarks.filter_map(|remark| remark.split_once("this command sets them again: ")) {
+        let (database, _) = about.split_once('.').context("a remark begins with its namespace")?;
+        commands(target, database, command).await?;
+    }
+    Ok(())
 }
 
 /// A protected source, and a point in time with all that it has.
@@ -170,6 +180,7 @@ impl Backup<'_> {
                 "--keepIndexVersion",
             ];
             output_of(Command::new(xtask::tools::program("mongorestore")?), &options).await?;
+            set_bounds_as_advised(target.client(), &done).await?;
             self.seen.is_at(target.client(), &done).await?;
         }
         let (folder, programs) = (self.env.new_folder("restored")?, xtask::mongod::install(self.release)?);
