@@ -274,6 +274,8 @@ fn google_client(uri: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<impl 
         .into_iter()
         .fold(builder, |builder, (key, value)| builder.with_config(key, value))
         .with_bucket_name(&uri.bucket)
+        // A batch would go to Google's JSON API, and this store deletes one object at a time anyway.
+        .with_disable_bulk_delete(true)
         .with_retry(no_retries());
     if let Some(endpoint) = &uri.endpoint {
         builder = builder.with_base_url(endpoint);
