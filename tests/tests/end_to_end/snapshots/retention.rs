@@ -85,7 +85,8 @@ async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Resu
         let held = contents::read(source.client(), Scope::Users).await?;
         taken.push((snapshot(&headwater, &source).await?, held));
     }
-    let kept = [&taken[2].0, &taken[4].0];
+    // Two deleted snapshots lie between these, so at least one round of changes is dead, wherever the compactions fall.
+    let kept = [&taken[1].0, &taken[4].0];
     headwater.json(&["snapshot", "keep", "default", kept[0]]).await?;
     headwater
         .json(&["snapshot", "delete", "default", &taken[0].0, "--yes"])
