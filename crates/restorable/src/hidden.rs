@@ -6,6 +6,7 @@
 //! For example, a rename runs from 10 to 14, and the backup of one shard begins at 12. Then 12 and 13 are hidden, and the
 //! timeline *resumes* at 14.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -87,10 +88,7 @@ async fn resumption(
 ) -> Result<(Ts, bool), RequestError> {
     let mut resumes = begin;
     let mut is_final = until >= horizon(begin);
-    for (member, set) in members {
-        if begin < Ts::from(member.range.from) || Ts::from(member.range.to) < begin {
-            continue;
-        }
+    for (member, set) in continuing_from(members, begin) {
         match operations_end(set, begin, until.min(member.range.to.into())).await {
             Ok(end) => resumes = resumes.max(end),
             Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
@@ -100,6 +98,21 @@ async fn resumption(
         }
     }
     Ok((resumes, is_final))
+}
+
+/// For each member, the range that contains `begin` and reaches furthest. Pure.
+///
+/// A member that is idle during a resync has two ranges that meet. An operation never ends in the older one, and would hide all
+/// later instants.
+fn continuing_from<'a, 'r, T>(members: &'a [(&'r TimelineRange, T)], begin: Ts) -> Vec<&'a (&'r TimelineRange, T)> {
+    let contains_begin = |range: Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
+    let mut containing: Vec<_> = members
+        .iter()
+        .filter(|(member, _)| contains_begin(member.range))
+        .collect();
+    containing.sort_by_key(|(member, _)| (&member.replica_set, Reverse(Ts::from(member.range.to))));
+    containing.dedup_by(|(one, _), (other, _)| one.replica_set == other.replica_set);
+    containing
 }
 
 /// The position by which an operation that is in progress at `begin` is expected to show in the oplog.
@@ -148,8 +161,36 @@ fn end_of(known: impl Iterator<Item = DocumentKey>, steps: &[Step], begin: Ts) -
 #[cfg(test)]
 mod tests {
     use bson::rawdoc;
+    use headwater_model::Incarnation;
 
     use super::*;
+
+    #[test]
+    fn of_two_ranges_that_meet_at_the_begin_only_the_later_one_is_read() {
+        let range = |set: &str, incarnation, from, to| TimelineRange {
+            replica_set: set.parse().unwrap(),
+            incarnation: Incarnation(incarnation),
+            range: Range {
+                from: Ts(from).into(),
+                to: Ts(to).into(),
+            },
+            damaged: false,
+        };
+        let ranges = [
+            range("shop/sh0", 1, 1, 10),
+            range("shop/sh1", 1, 1, 7),
+            range("shop/sh0", 2, 10, 30),
+            range("shop/sh1", 2, 9, 30),
+        ];
+        let members: Vec<_> = ranges.iter().zip(0..).collect();
+        let read = |begin| -> Vec<i32> {
+            let continuing = continuing_from(&members, Ts(begin));
+            continuing.iter().map(|(_, index)| *index).collect()
+        };
+
+        assert_eq!(read(10), [2, 3]);
+        assert_eq!(read(9), [0, 3]);
+    }
 
     #[test]
     fn only_operations_that_ran_at_the_begin_and_need_a_history_count() {
