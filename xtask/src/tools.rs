@@ -9,9 +9,9 @@ use anyhow::Result;
 use crate::cache::{node_package, python_package};
 use crate::conda::Bundle;
 
-const MONGOSH: &str = "2.12.0";
-const PYMONGO: &str = "4.20.3";
-const PYMONGOCRYPT: &str = "1.21.2";
+const MONGOSH: &str = "2.14.4";
+const PYMONGO: &str = "4.21.0";
+const PYMONGOCRYPT: &str = "1.21.4";
 
 const BUNDLES: &[Bundle] = &[
     Bundle {
