@@ -119,7 +119,7 @@ fn the_standard_seeds_pass_and_reach_every_fault_and_rare_branch() {
 }
 
 /// Mutants. Each must be found within so many seeds, counted from 0.
-const MUTANTS: [(Mutant, u64); 28] = [
+const MUTANTS: [(Mutant, u64); 27] = [
     (Mutant::DiskForgetsFlush, 16),
     (Mutant::DiskOfYesterday, 16),
     (Mutant::ListForgetsLast, 4),
@@ -142,7 +142,6 @@ const MUTANTS: [(Mutant, u64); 28] = [
     (Mutant::RestoreAlters, 6),
     (Mutant::RestoreStopsShort, 6),
     (Mutant::OplogRots, 8),
-    (Mutant::TailReadsLocal, 4),
     (Mutant::SnapshotVanishes, 2),
     (Mutant::RotUnnoticed, 8),
     (Mutant::VoteForgotten, 4),
@@ -166,6 +165,10 @@ const MUTANTS_WITHOUT_FAULTS: [(Mutant, u64); 1] = [(Mutant::MemtableUnbounded, 
 /// Mutants that show only after a scan has missed a document. A third of the seeds whose scans may do so find this one.
 const MUTANTS_OF_MISSING_SCANS: [(Mutant, u64); 1] = [(Mutant::FetchFindsNothing, 16)];
 
+/// Mutants that show only after a rollback at the source, which few elections cause. Each must be found within so many seeds whose
+/// sources hold elections.
+const MUTANTS_OF_ROLLBACKS: [(Mutant, u64); 1] = [(Mutant::TailReadsLocal, 8)];
+
 /// Mutants that show only if writes take effect late. Each must be found within so many seeds that have such writes.
 const MUTANTS_OF_LATE_WRITES: [(Mutant, u64); 1] = [(Mutant::StoreOverwrites, 16)];
 
@@ -184,6 +187,10 @@ fn every_mutant_is_found() {
     let with_cluster = |seed: u64| ClusterDraw::of(seed).is_some();
     let with_late_writes = |seed: u64| Draw::of(seed, Mode::Swarm).store.late > 0;
     let with_missing_scans = |seed: u64| Draw::of(seed, Mode::Swarm).mongo.scan_misses;
+    let with_rollbacks = |seed: u64| {
+        let draw = Draw::of(seed, Mode::Swarm);
+        draw.mongo.members > 1 && draw.chaos.election.is_some()
+    };
     let missed_among =
         |mutants: &[(Mutant, u64)], mode: Mode, counts: &(dyn Fn(u64) -> bool + Sync)| -> Vec<(Mutant, u64)> {
             let is_missed = |(bug, within): &(Mutant, u64)| {
@@ -201,6 +208,7 @@ fn every_mutant_is_found() {
         Mode::Swarm,
         &with_missing_scans,
     ));
+    missed.extend(missed_among(&MUTANTS_OF_ROLLBACKS, Mode::Swarm, &with_rollbacks));
     missed.extend(missed_among(&MUTANTS_WITHOUT_FAULTS, Mode::Lite, &all));
     assert!(missed.is_empty(), "the oracles do not see {missed:?}");
 }
