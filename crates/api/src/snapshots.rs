@@ -46,9 +46,9 @@ impl Snapshots {
             ));
         }
 
-        let host = &self.ctx.host;
-        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(RequestError::internal)?;
         let state = self.ctx.control.state();
+        let id = headwater_backup::tasks::snapshot::next_id(&self.ctx.host, &state, &set);
+        let id = id.map_err(RequestError::internal)?;
         let record = state
             .replica_sets
             .get(&set)

@@ -396,7 +396,7 @@ impl OplogApplyActor {
             set: self.set.id.clone(),
             epoch: record.epoch,
             repaired: RepairedImage {
-                snapshot: snapshot::new_id(&self.set.ctx.host)?,
+                snapshot: snapshot::next_id(&self.set.ctx.host, &self.set.ctx.control.state(), &self.set.id)?,
                 image: written.image.clone(),
                 stored_bytes: written.stored_bytes,
                 completed_ms: now_ms,

@@ -11,7 +11,7 @@ use headwater_cluster::{Command, Snapshot, State, checkpoints};
 use headwater_daemon_context::submit::submit;
 use headwater_daemon_context::work::{Gauge, NextStep, Work, WorkError};
 use headwater_host::Host;
-use headwater_model::{Incarnation, SnapshotId};
+use headwater_model::{Incarnation, ReplicaSetId, SnapshotId};
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
@@ -163,13 +163,43 @@ pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i6
 pub async fn request(set: &ReplicaSetContext, incarnation: Incarnation, reason: &str) -> Result<(), WorkError> {
     let command = Command::RequestSnapshot {
         set: set.id.clone(),
-        id: new_id(&set.ctx.host)?,
+        id: next_id(&set.ctx.host, &set.ctx.control.state(), &set.id)?,
         incarnation,
         reason: reason.to_owned(),
         asked_ms: set.ctx.now_ms(),
     };
     submit(&set.ctx.control, command).await?;
     Ok(())
+}
+
+/// A [`new_id`] that sorts after those that a replica set got in the same second. A copy orders snapshots of the same data by
+/// their ids, and would never get a later one with a lower id.
+pub fn next_id(host: &Host, state: &State, set: &ReplicaSetId) -> Result<SnapshotId, WorkError> {
+    let drawn = new_id(host)?;
+    let known = state.snapshots_of(set).map(|((_, id), _)| id);
+    Ok(after_same_second(&drawn, known).unwrap_or(drawn))
+}
+
+/// An id just above the `known` ones of the second of `drawn`; `None` if `drawn` is already above them, or no digits are left.
+fn after_same_second<'a>(drawn: &SnapshotId, known: impl Iterator<Item = &'a SnapshotId>) -> Option<SnapshotId> {
+    let (second, drawn_digits) = second_and_digits(drawn)?;
+    let rivals = known
+        .filter_map(second_and_digits)
+        .filter(|(other, _)| *other == second);
+    let highest = rivals
+        .map(|(_, digits)| digits)
+        .max()
+        .filter(|highest| *highest >= drawn_digits)?;
+
+    // The step is random, so that two requests that saw the same state hardly get the same id.
+    let room = (u16::MAX - highest).min(256);
+    let digits = highest + drawn_digits.checked_rem(room)? + 1;
+    SnapshotId::new(&format!("{second}-{digits:04x}")).ok()
+}
+
+fn second_and_digits(id: &SnapshotId) -> Option<(&str, u16)> {
+    let (second, digits) = id.as_str().split_once('-')?;
+    Some((second, u16::from_str_radix(digits, 16).ok()?))
 }
 
 /// The id of a new snapshot: the time of the request, and four random digits that distinguish two of the same second.
@@ -269,6 +299,24 @@ mod tests {
     use headwater_cluster::timetable::ReferenceTime;
 
     use super::*;
+
+    #[test]
+    fn a_later_id_of_the_same_second_sorts_later() {
+        let id = |text: &str| SnapshotId::new(text).unwrap();
+        let after = |drawn: &str, known: &[&str]| {
+            let known: Vec<SnapshotId> = known.iter().map(|text| id(text)).collect();
+            after_same_second(&id(drawn), known.iter())
+        };
+
+        assert_eq!(
+            after("s2-198b", &["s1-ffff", "s2-0001", "s2-27dd"]),
+            Some(id("s2-2869"))
+        );
+        assert_eq!(after("s2-27dd", &["s2-27dd"]), Some(id("s2-28bb")));
+        assert_eq!(after("s2-198b", &["s2-fffe"]), Some(id("s2-ffff")));
+        assert_eq!(after("s2-198b", &["s2-ffff"]), None);
+        assert_eq!(after("s2-198b", &["s2-0001", "s3-ffff", "chosen"]), None);
+    }
 
     #[test]
     fn snapshots_come_first_after_the_sync_then_on_the_grid_of_the_timetable() {
