@@ -44,16 +44,19 @@ async fn the_tree_shows_an_actor_that_fails_until_it_has_succeeded() -> Result<(
     std::fs::write(&packs, "")?;
     orders.insert_one(doc! { "_id": 2 }).await?;
     headwater.json(&["snapshot", "take", "default"]).await?;
-    let fails = |nodes: &Value| actor(nodes, "snapshot").filter(|actor| actor["restarts"].as_u64() > Some(1));
-    let failing = headwater.until("a restart", &["cluster", "actors"], fails).await?;
-    ensure!(
-        ["failing", "restarting"].map(Value::from).contains(&failing["state"]),
-        "{failing}"
-    );
-    ensure!(
-        failing["last_error"].to_string().contains("the head failed"),
-        "{failing}"
-    );
+    // The head fails at every start. The snapshot fails again only if its next request meets one of these short lives.
+    for (name, restarts, cause) in [
+        ("oplog apply", 2, "the store rejects"),
+        ("snapshot", 1, "the head failed"),
+    ] {
+        let fails = |nodes: &Value| actor(nodes, name).filter(|actor| actor["restarts"].as_u64() >= Some(restarts));
+        let failing = headwater.until("a restart", &["cluster", "actors"], fails).await?;
+        ensure!(
+            ["failing", "restarting"].map(Value::from).contains(&failing["state"]),
+            "{failing}"
+        );
+        ensure!(failing["last_error"].to_string().contains(cause), "{failing}");
+    }
 
     std::fs::remove_file(&packs)?;
     std::fs::rename(&aside, &packs)?;
