@@ -28,6 +28,10 @@ pub fn adapt(draw: &mut Draw) {
     copy::adapt(draw);
     draw.safety_s = 300;
     draw.cluster = None;
+    // A snapshot that a clock has dated ahead rightly stays in the copy for longer than the drill lasts.
+    draw.clock = (0, 0);
+    draw.chaos.clock = None;
+    draw.chaos.time_server = None;
     draw.mongo.version = "6.0.5";
     draw.memtable_bytes = 400_000;
     draw.recovery_image_seconds = 8;

@@ -215,6 +215,11 @@ fn every_mutant_is_found() {
 
 /// Requires that an oracle with this text finds the mutant within a few worlds without faults, in one that passes without it.
 fn is_found(bug: Mutant, drill: Option<Drill>, by: &str) {
+    is_found_where(bug, drill, by, |_| true);
+}
+
+/// The same within a few worlds that suit the mutant.
+fn is_found_where(bug: Mutant, drill: Option<Drill>, by: &str, suits: impl Fn(&Draw) -> bool) {
     let sound = Options {
         mode: Mode::Lite,
         drill,
@@ -225,7 +230,8 @@ fn is_found(bug: Mutant, drill: Option<Drill>, by: &str) {
         ..sound
     };
     let finds = |seed: &u64| run(*seed, mutated).violation.is_some_and(|text| text.contains(by));
-    let seed = (0..4).find(finds).expect("no oracle sees the mutant");
+    let suitable = (0..).filter(|seed| suits(&Draw::of(*seed, Mode::Lite)));
+    let seed = suitable.take(4).find(finds).expect("no oracle sees the mutant");
     none_failed(&[run(seed, sound)]);
 }
 
@@ -261,7 +267,14 @@ fn no_follower_passes_a_loss_and_no_backup_from_before_it_expires() {
 #[test]
 #[ignore = "mutants are in the matrix"]
 fn the_mutant_of_window_images_is_found() {
-    is_found(Mutant::WindowImageStale, None, "a restore equals the source");
+    // It needs three window images that stay, and five recovery images lie between two of them.
+    let keeps_several = |draw: &Draw| draw.short_window.is_none() && draw.safety_s >= 20 * draw.recovery_image_seconds;
+    is_found_where(
+        Mutant::WindowImageStale,
+        None,
+        "a restore equals the source",
+        keeps_several,
+    );
 }
 
 #[test]
