@@ -123,16 +123,31 @@ impl Ingest {
         call: PeerRequest,
         frame: Bytes,
     ) -> Result<T, RequestError> {
-        if let PeerRequest::Open(_, request) = &call {
-            self.register(set, request).await?;
+        let PeerRequest::Open(_, request) = &call else {
+            // All other calls carry data, which the owner must make durable.
+            return self.router.call_owner(set, call, frame, LONG).await;
+        };
+
+        let opened = match self.register(set, request).await {
+            Ok(()) => self.router.call_owner(set, call, frame, SHORT).await,
+            Err(error) => Err(error),
+        };
+        opened.map_err(|error| self.doubt_if_cut_off(error))
+    }
+
+    /// A node that reaches no leader may reject a stream by an outdated lease or deployment. An agent stays with a node that
+    /// rejects it, and leaves one that is unavailable.
+    fn doubt_if_cut_off(&self, error: RequestError) -> RequestError {
+        let depends_on_state = matches!(error.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound);
+        if !depends_on_state || self.peers.reached_leader().is_some() {
+            return error;
         }
 
-        let timeout = match call {
-            PeerRequest::Open(..) => SHORT,
-            // All other calls carry data, which the owner must make durable.
-            _ => LONG,
-        };
-        self.router.call_owner(set, call, frame, timeout).await
+        let message = format!(
+            "this node reaches no leader, so its answer may be outdated: {}",
+            error.message
+        );
+        RequestError::new(RequestErrorKind::Unavailable, message)
     }
 
     /// Lets the owners answer a batch of reports.
