@@ -87,6 +87,7 @@ pub const MARKS: &[&str] = &[
     "panic: agent registry",
     "panic: alert monitor",
     "panic: alert relay",
+    "panic: audit writer",
     "panic: catalog writer",
     "panic: certificate reloader",
     "panic: check",
