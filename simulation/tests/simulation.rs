@@ -215,11 +215,16 @@ fn every_mutant_is_found() {
 
 /// Requires that an oracle with this text finds the mutant within a few worlds without faults, in one that passes without it.
 fn is_found(bug: Mutant, drill: Option<Drill>, by: &str) {
-    is_found_where(bug, drill, by, |_| true);
+    is_found_among(bug, drill, by, 0..4);
 }
 
-/// The same within a few worlds that suit the mutant.
-fn is_found_where(bug: Mutant, drill: Option<Drill>, by: &str, suits: impl Fn(&Draw) -> bool) {
+/// The seeds whose worlds without faults suit a mutant.
+fn suitable_seeds(suits: impl Fn(&Draw) -> bool) -> impl Iterator<Item = u64> {
+    (0..).filter(move |seed| suits(&Draw::of(*seed, Mode::Lite)))
+}
+
+/// Like [`is_found`], within the worlds of these seeds.
+fn is_found_among(bug: Mutant, drill: Option<Drill>, by: &str, mut seeds: impl Iterator<Item = u64>) {
     let sound = Options {
         mode: Mode::Lite,
         drill,
@@ -230,8 +235,7 @@ fn is_found_where(bug: Mutant, drill: Option<Drill>, by: &str, suits: impl Fn(&D
         ..sound
     };
     let finds = |seed: &u64| run(*seed, mutated).violation.is_some_and(|text| text.contains(by));
-    let suitable = (0..).filter(|seed| suits(&Draw::of(*seed, Mode::Lite)));
-    let seed = suitable.take(4).find(finds).expect("no oracle sees the mutant");
+    let seed = seeds.find(finds).expect("no oracle sees the mutant");
     none_failed(&[run(seed, sound)]);
 }
 
@@ -269,12 +273,8 @@ fn no_follower_passes_a_loss_and_no_backup_from_before_it_expires() {
 fn the_mutant_of_window_images_is_found() {
     // It needs three window images that stay, and five recovery images lie between two of them.
     let keeps_several = |draw: &Draw| draw.short_window.is_none() && draw.safety_s >= 20 * draw.recovery_image_seconds;
-    is_found_where(
-        Mutant::WindowImageStale,
-        None,
-        "a restore equals the source",
-        keeps_several,
-    );
+    let seeds = suitable_seeds(keeps_several).take(4);
+    is_found_among(Mutant::WindowImageStale, None, "a restore equals the source", seeds);
 }
 
 #[test]
@@ -292,18 +292,8 @@ fn the_mutant_of_saved_listings_is_found() {
 /// Requires that an oracle with this text finds the mutant within a few seeds whose lasting faults suit it, in one that passes
 /// without it. That phase comes last, so every other oracle has missed the mutant by then.
 fn is_found_under_lasting_faults(bug: Mutant, by: &str, suits: impl Fn(&LastingDraw) -> bool) {
-    let sound = Options {
-        mode: Mode::Lite,
-        ..SWARM
-    };
-    let mutated = Options {
-        mutant: Some(bug),
-        ..sound
-    };
-    let suitable = (0..).filter(|seed| suits(&LastingDraw::of(&Draw::of(*seed, Mode::Lite))));
-    let finds = |seed: &u64| run(*seed, mutated).violation.is_some_and(|text| text.contains(by));
-    let seed = suitable.take(8).find(finds).expect("no oracle sees the mutant");
-    none_failed(&[run(seed, sound)]);
+    let seeds = suitable_seeds(|draw| suits(&LastingDraw::of(draw))).take(8);
+    is_found_among(bug, None, by, seeds);
 }
 
 /// How many machines lack a service under the lasting faults.
