@@ -5,6 +5,8 @@
 //! 3. A further run writes nothing.
 //! 4. The undo of the undo gives the bytes before it.
 //!
+//! An undo merges arrays by element, so a write to a position of an array goes to the same element in `clean`.
+//!
 //! The seeds of a round have a collection each, and share one undo, which is interrupted once while an application writes.
 
 use std::cell::Cell;
@@ -223,6 +225,27 @@ enum Edit {
 }
 
 impl Edit {
+    /// The same edit of `document`, which names an element of the array `l` by its value where this one names a position.
+    fn by_element(self, document: &Document) -> Result<Edit> {
+        let Edit::Update(operators) = &self else {
+            return Ok(self);
+        };
+        let elements = document.get_array("l")?;
+        if operators.contains_key("$pop") {
+            return Ok(Edit::Update(doc! { "$pull": { "l": elements.last() } }));
+        }
+
+        let new_first = operators.get_document("$set").ok().and_then(|set| set.get("l.0"));
+        Ok(match (new_first, elements.first()) {
+            (None, _) => self,
+            (Some(new), None) => Edit::Update(doc! { "$push": { "l": new } }),
+            (Some(new), Some(old)) => {
+                let replaced = doc! { "$cond": [{ "$eq": ["$$this", old] }, new, "$$this"] };
+                Edit::Pipeline(doc! { "$set": { "l": { "$map": { "input": "$l", "in": replaced } } } })
+            }
+        })
+    }
+
     /// Returns whether it changed something. Without a session it is sent as a command, so the oplog has none either.
     async fn apply(&self, to: &Collection<Document>, id: i32, session: Option<&mut ClientSession>) -> Result<bool> {
         let mut old = to.find_one(doc! { "_id": id }).await?.unwrap_or_default();
@@ -373,6 +396,7 @@ impl History {
         is_mistake: bool,
         session: Option<&mut ClientSession>,
     ) -> Result<()> {
+        let met = self.real.find_one(doc! { "_id": id }).await?.unwrap_or_default();
         if !edit.apply(&self.real, id, session).await? {
             return Ok(());
         }
@@ -387,7 +411,7 @@ impl History {
         {
             self.contested.insert(id);
         }
-        edit.apply(&self.clean, id, None).await.map(drop)
+        edit.by_element(&met)?.apply(&self.clean, id, None).await.map(drop)
     }
 
     async fn run(&mut self, culprit: Option<&Mutex<ClientSession>>) -> Result<()> {
