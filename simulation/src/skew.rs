@@ -64,6 +64,12 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     };
     let (violation, seen) = futures::future::join(run::through_faults(world), watch_second).await;
     violation.map_or(Ok(()), Err)?;
+    if seen.is_empty() {
+        // The source stops writing when the faults end, so a later pack never becomes unused.
+        return Err(failed(
+            "no snapshot of the second deployment reached the copy during the faults, so it has nothing to delete; try another seed",
+        ));
+    }
 
     copy.heal();
     release_holds(world, &name).await?;
