@@ -246,12 +246,20 @@ impl Edit {
         })
     }
 
-    /// Returns whether it changed something. Without a session it is sent as a command, so the oplog has none either.
-    async fn apply(&self, to: &Collection<Document>, id: i32, session: Option<&mut ClientSession>) -> Result<bool> {
-        let mut old = to.find_one(doc! { "_id": id }).await?.unwrap_or_default();
-        if old.is_empty() != matches!(self, Edit::Insert(_)) {
-            return Ok(false);
+    /// Returns the document that it met, which is empty for an insert; `None` if it changed nothing. Without a session it is sent as a
+    /// command, so the oplog has none either.
+    async fn apply(
+        &self,
+        to: &Collection<Document>,
+        id: i32,
+        session: Option<&mut ClientSession>,
+    ) -> Result<Option<Document>> {
+        let met = to.find_one(doc! { "_id": id }).await?.unwrap_or_default();
+        if met.is_empty() != matches!(self, Edit::Insert(_)) {
+            return Ok(None);
         }
+
+        let mut old = met.clone();
         let query = doc! { "_id": id, "k": old.get("k") };
         if let Edit::Replace(fields) = self {
             old.extend(fields.clone());
@@ -268,9 +276,9 @@ impl Edit {
             command.insert("writeConcern", doc! { "w": 1 });
             let reply = to.client().database(&to.namespace().db).run_command(command).await?;
             ensure!(!reply.contains_key("writeErrors"), "{reply}");
-            return Ok(reply.get_i32("nModified").unwrap_or(1) == 1);
+            return Ok((reply.get_i32("nModified").unwrap_or(1) == 1).then_some(met));
         };
-        Ok(1 == match self {
+        let changed = match self {
             Edit::Insert(new) => to.insert_one(new).session(session).await.map(|_| 1)?,
             Edit::Delete => to.delete_one(query).session(session).await?.deleted_count,
             Edit::Update(operators) => {
@@ -286,7 +294,8 @@ impl Edit {
                     .modified_count
             }
             Edit::Replace(_) => to.replace_one(query, old).session(session).await?.modified_count,
-        })
+        };
+        Ok((changed == 1).then_some(met))
     }
 }
 
@@ -396,10 +405,9 @@ impl History {
         is_mistake: bool,
         session: Option<&mut ClientSession>,
     ) -> Result<()> {
-        let met = self.real.find_one(doc! { "_id": id }).await?.unwrap_or_default();
-        if !edit.apply(&self.real, id, session).await? {
+        let Some(met) = edit.apply(&self.real, id, session).await? else {
             return Ok(());
-        }
+        };
         let mistaken = self.mistaken.entry(id).or_default();
         if is_mistake {
             mistaken.push(path);
