@@ -12,9 +12,11 @@ use super::begin_with;
 use super::proxy::Gates;
 
 /// More data than fit between a cursor and the service, so that the cursor stays open while slices wait. These documents
-/// compress well, so the first four slices take 100 MiB of them, and the queues before them about 20 MiB.
-const DOCUMENTS: i32 = 4400;
+/// compress well, so the first five slices take 140 MiB of them, and the queues before them about 20 MiB.
+const DOCUMENTS: i32 = 6000;
 const BYTES: usize = 32 << 10;
+/// The buffers of an agent follow its machine. This memory leaves one spare upload, and the queues of two cores.
+const SMALLEST_BUFFERS: [&str; 4] = ["--memory", "256MiB", "--scans", "4"];
 
 async fn fill(client: &Client, name: &str) -> Result<()> {
     let all: Vec<i32> = (0..DOCUMENTS).collect();
@@ -65,7 +67,7 @@ async fn collections_that_go_elsewhere_under_the_cursor_that_reads_them_come_bac
     for name in ["renamed", "dropped", "moved"] {
         fill(client, name).await?;
     }
-    let mut headwater = env.headwater()?;
+    let mut headwater = env.headwater()?.with_agent_flags(&SMALLEST_BUFFERS);
     let gates = Gates {
         first_slices_only: true,
         ..Gates::default()
