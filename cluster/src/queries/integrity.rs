@@ -2,6 +2,8 @@
 //!
 //! Where a function takes an optional snapshot, `None` means the recovery image of the head.
 
+use std::collections::BTreeSet;
+
 use headwater_model::image_key::is_of_another_image;
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
@@ -72,10 +74,11 @@ impl State {
             })
     }
 
-    /// The number of damaged objects through which the image of a snapshot, or the recovery image, has lost documents.
-    pub fn damaged_packs(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>) -> usize {
+    /// The damaged objects through which the image of a snapshot, or the recovery image, has lost documents.
+    pub fn damaged_packs(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>) -> BTreeSet<&String> {
         let own = self.damage_of_image(set, snapshot);
-        own.filter(|(_, damage)| damage.kind.is_of_blocks()).count()
+        let of_blocks = own.filter(|(_, damage)| damage.kind.is_of_blocks());
+        of_blocks.map(|(object, _)| object).collect()
     }
 
     /// Whether any block or manifest of a replica set is known to be damaged.

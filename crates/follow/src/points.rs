@@ -180,7 +180,7 @@ impl Points<'_> {
                 continue;
             }
             let mut base = base_of_restore(set, image)?;
-            base.damaged_objects = state.damaged_packs(&set.id, base.snapshot.as_ref());
+            base.damaged_objects = state.damaged_packs(&set.id, base.snapshot.as_ref()).len();
             all_bases.push(base);
         }
 

@@ -46,6 +46,17 @@ impl LostRange {
         self.after.as_ref() < Some(key) && *key <= self.until
     }
 
+    /// The documents that both ranges have lost, if there can be any.
+    pub fn shared_with(&self, other: &LostRange) -> Option<LostRange> {
+        let shared = LostRange {
+            after: self.after.clone().max(other.after.clone()),
+            until: self.until.clone().min(other.until.clone()),
+            ..self.clone()
+        };
+        let has_keys = shared.after.as_ref() < Some(&shared.until);
+        (self.collection == other.collection && has_keys).then_some(shared)
+    }
+
     /// Sorts ranges, and joins those that touch.
     pub fn joined(mut all: Vec<LostRange>) -> Vec<LostRange> {
         all.sort();

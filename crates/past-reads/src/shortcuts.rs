@@ -14,7 +14,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::BlockId;
 use headwater_point_in_time::plan::Plan;
 use headwater_protocol::error::RequestError;
-use headwater_restorable::fallback::{from_snapshot, is_shortcut};
+use headwater_restorable::fallback::{is_shortcut, stand_in_plan};
 use headwater_store::blocks::{Blocks, ReadPattern, Reading};
 use headwater_store::objects::StoreError;
 
@@ -30,7 +30,7 @@ impl Shortcuts {
     pub async fn choose(&self, set: &ReplicaSetContext, plan: &Plan) -> Result<Plan, RequestError> {
         if self.are_given_up.load(Ordering::Relaxed)
             && is_shortcut(plan)
-            && let Some(longer) = from_snapshot(set, plan).boxed().await?
+            && let Some(longer) = stand_in_plan(set, plan).boxed().await?
         {
             return Ok(longer);
         }

@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep};
+use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep, LostRange};
 use headwater_host::Host;
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
@@ -517,6 +517,20 @@ impl PointInTimeData {
         PointInTimeData { stand_in, ..self }
     }
 
+    /// What [`Source::rows`] lacks, if this image has lost the ranges `own`, and its stand-in the `others`.
+    pub fn lost_by_both(&self, own: Vec<LostRange>, others: &[LostRange]) -> Vec<LostRange> {
+        let mut lost = Vec::new();
+        for range in own {
+            let collection = self.head.collection(range.collection);
+            if !collection.is_some_and(|collection| collection.is_capped()) {
+                lost.extend(others.iter().filter_map(|other| range.shared_with(other)));
+            } else if others.iter().any(|other| other.collection == range.collection) {
+                lost.push(range);
+            }
+        }
+        lost
+    }
+
     /// The last entry that is applied.
     pub fn at(&self) -> Optime {
         self.head.applied()
@@ -598,7 +612,8 @@ impl Source for PointInTimeData {
         };
 
         Ok(match &self.stand_in {
-            Some(stand_in) => stand_in.wrap_rows(rows, uuid, after),
+            Some(stand_in) if capped => stand_in.replacing(rows, uuid, after),
+            Some(stand_in) => stand_in.filling(rows, uuid, after),
             None => rows,
         })
     }

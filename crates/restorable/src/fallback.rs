@@ -1,7 +1,8 @@
-//! Returns to a snapshot where a window image or the recovery image is damaged.
+//! Turns to another image where that of a plan is damaged.
 //!
-//! These images only shorten a replay, and no second copy has their newest blocks. So nothing counts as lost before the snapshot
-//! and the oplog after it have failed too.
+//! Window images and the recovery image only shorten a replay, and no second copy has their newest blocks. So nothing counts as lost
+//! before the snapshot and the oplog after it have failed too. Likewise, two images that need different damaged packs complete each
+//! other. Only one image stands in, since each costs a replay.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use headwater_cluster::retention;
 use headwater_daemon_context::context::NodeContext;
 use headwater_model::ReplicaSetId;
 use headwater_point_in_time::materialize::{PointInTimeData, Rebuilt, StandIn};
-use headwater_point_in_time::plan::{Plan, Wanted};
+use headwater_point_in_time::plan::{Base, Plan, Wanted};
 use headwater_point_in_time::source::{Source, SourceError};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::blocks::Blocks;
@@ -20,26 +21,40 @@ use headwater_store::blocks::Blocks;
 use crate::inventory::inventory;
 use crate::materialize::Replay;
 
-/// Whether a plan begins with an image for which a snapshot can stand in. One that is known to be damaged was chosen because the
-/// snapshots are no better, and the plan lists what it lacks.
+/// Whether a plan begins with an image that only shortens the replay from a snapshot. One that is known to be damaged was chosen
+/// because the snapshots are no better.
 pub fn is_shortcut(plan: &Plan) -> bool {
     plan.base.snapshot.is_none() && !plan.base.is_damaged()
 }
 
-/// The plan for the same instant from a snapshot, if one leads there.
-pub async fn from_snapshot(set: &ReplicaSetContext, plan: &Plan) -> Result<Option<Plan>, RequestError> {
-    let (mut bases, ranges, _) = inventory(set).await?;
-    bases.retain(|base| base.snapshot.is_some() && base.incarnation == plan.incarnation());
+/// Whether the plan's image is a shortcut, or is known to lack documents. A snapshot that a user has named comes as it is.
+fn may_need_stand_in(set: &ReplicaSetContext, plan: &Plan) -> bool {
+    let state = set.ctx.control.state();
+    let is_damaged = !state.damaged_packs(&set.id, plan.base.snapshot.as_ref()).is_empty();
+    is_shortcut(plan) || (is_damaged && !plan.verbatim)
+}
 
-    // A snapshot that is known to be as damaged as the head usually lacks the same documents, and may lack more.
-    let damage_of_head = set.ctx.control.state().damaged_packs(&set.id, None);
-    if damage_of_head > 0 {
-        bases.retain(|base| base.damaged_objects < damage_of_head);
+/// The plan for the same point in time from the image that stands in for that of `plan`, if there is one.
+pub async fn stand_in_plan(set: &ReplicaSetContext, plan: &Plan) -> Result<Option<Plan>, RequestError> {
+    if !may_need_stand_in(set, plan) {
+        return Ok(None);
+    }
+
+    let (mut bases, ranges, _) = inventory(set).await?;
+    let state = set.ctx.control.state();
+    let damage_of = |base: &Base| state.damaged_packs(&set.id, base.snapshot.as_ref());
+    let own_damage = damage_of(&plan.base);
+    bases.retain(|base| base.incarnation == plan.incarnation());
+    if own_damage.is_empty() {
+        bases.retain(|base| base.snapshot.is_some());
+    } else {
+        // An image that needs all the same damaged packs usually lacks the same documents.
+        bases.retain(|base| !damage_of(base).is_superset(&own_damage));
     }
     Ok(headwater_point_in_time::plan::plan(&bases, &ranges, plan.incarnation(), &Wanted::Position(plan.until)).ok())
 }
 
-/// Builds the instant of a plan. A snapshot takes over if the image fails, now or while its documents are read.
+/// Builds the instant of a plan. Another image stands in if that of the plan fails, now or while its documents are read.
 pub async fn build(
     set: &ReplicaSetContext,
     plan: &Plan,
@@ -47,7 +62,7 @@ pub async fn build(
     replay: Replay,
 ) -> Result<PointInTimeData, RequestError> {
     let built = replay.run(set, plan, repository.clone()).await;
-    if !is_shortcut(plan) {
+    if !may_need_stand_in(set, plan) {
         return built;
     }
 
@@ -62,7 +77,7 @@ pub async fn build(
             Ok(data.with_stand_in(StandIn::new(move || rebuild.clone().run().boxed())))
         }
         Err(error) if may_be_damage(set, plan, &error) => {
-            build_from_snapshot(set, plan, repository, &replay).await?.ok_or(error)
+            build_stand_in(set, plan, repository, &replay).await?.ok_or(error)
         }
         Err(error) => Err(error),
     }
@@ -79,23 +94,23 @@ fn may_be_damage(set: &ReplicaSetContext, plan: &Plan, error: &RequestError) -> 
     }
 }
 
-/// `None` if no snapshot gives the instant either.
-async fn build_from_snapshot(
+/// Builds the point in time of a plan from the image that stands in; `None` if no other one gives it.
+pub async fn build_stand_in(
     set: &ReplicaSetContext,
     plan: &Plan,
     repository: Arc<dyn Blocks>,
     replay: &Replay,
 ) -> Result<Option<PointInTimeData>, RequestError> {
-    let Some(longer) = from_snapshot(set, plan).boxed().await? else {
+    let Some(other) = stand_in_plan(set, plan).boxed().await? else {
         return Ok(None);
     };
 
-    tracing::warn!(set = %set.id, image = plan.base.name, "a read from an image has failed, and begins again at the snapshot before it");
-    match replay.run(set, &longer, repository).await {
+    tracing::warn!(set = %set.id, image = plan.base.name, "an image cannot be read whole, so another one stands in");
+    match replay.run(set, &other, repository).await {
         Ok(data) => Ok(Some(data)),
         Err(error) if matches!(error.kind, RequestErrorKind::Unavailable | RequestErrorKind::StoreFull) => Err(error),
         Err(error) => {
-            tracing::warn!(set = %set.id, "the snapshot cannot stand in: {}", error.message);
+            tracing::warn!(set = %set.id, "the other image cannot stand in: {}", error.message);
             Ok(None)
         }
     }
@@ -115,7 +130,7 @@ impl Rebuild {
         let opened = ReplicaSetContext::open_to_read(self.ctx, self.set).await;
         let set = opened.map_err(|error| SourceError::Away(error.to_string()))?;
 
-        let built = build_from_snapshot(&set, &self.plan, blocks(&set), &self.replay).await;
+        let built = build_stand_in(&set, &self.plan, blocks(&set), &self.replay).await;
         let built = built.map_err(|error| SourceError::Away(error.message))?;
         Ok(built.map(|data| Arc::new(data) as Arc<dyn Source>))
     }

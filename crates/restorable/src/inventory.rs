@@ -30,7 +30,7 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
     let usable = all
         .filter(|(base, image)| state.is_readable(set, base.snapshot.as_ref(), image))
         .map(|(base, _)| Base {
-            damaged_objects: state.damaged_packs(set, base.snapshot.as_ref()),
+            damaged_objects: state.damaged_packs(set, base.snapshot.as_ref()).len(),
             ..base
         });
     let mut bases: Vec<Base> = usable.collect();

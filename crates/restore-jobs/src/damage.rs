@@ -3,17 +3,57 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::FutureExt;
+use headwater_backup::replica_set::blocks::blocks;
+use headwater_backup::replica_set::scratch::scratch_in_memory;
+use headwater_backup::replica_set::{ReplicaSetContext, lost_blocks};
 use headwater_head::LostRange;
+use headwater_point_in_time::materialize::{Extent, PointInTimeData};
 use headwater_point_in_time::naming::{Chosen, Item};
+use headwater_point_in_time::plan::Plan;
 use headwater_point_in_time::skipping::Skipped;
 use headwater_point_in_time::source::Source;
 use headwater_protocol::admin::RestoreRequest;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restorable::fallback::build_stand_in;
+use headwater_restorable::materialize::{Replay, head_error};
 
 use super::request::selection;
 
 /// How many ranges an error names.
 const RANGES_NAMED: usize = 8;
+
+/// The documents that known damage has cost the image of `data`.
+pub(super) async fn lost_ranges(
+    set: &ReplicaSetContext,
+    data: &PointInTimeData,
+) -> Result<Vec<LostRange>, RequestError> {
+    let mut survey = lost_blocks::survey(set).await?;
+    let mut lost = Vec::new();
+    for collection in data.head().collections() {
+        let holes = survey.layers(collection.layers()).await.map_err(head_error)?;
+        let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
+        lost.extend(LostRange::joined(holes.iter().map(range).collect()));
+    }
+    Ok(lost)
+}
+
+/// What remains of the `lost` ranges of `data`, since the image that stands in for that of its plan lacks it too.
+pub(super) async fn lost_despite_stand_in(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    data: &PointInTimeData,
+    lost: Vec<LostRange>,
+) -> Result<Vec<LostRange>, RequestError> {
+    if lost.is_empty() {
+        return Ok(lost);
+    }
+    let outline = Replay::Documents(scratch_in_memory(set).await?, Extent::outline());
+    let Some(stand_in) = build_stand_in(set, plan, blocks(set), &outline).boxed().await? else {
+        return Ok(lost);
+    };
+    Ok(data.lost_by_both(lost, &lost_ranges(set, &stand_in).await?))
+}
 
 /// Lets the source of one replica set skip lost ranges, if the request asks for that. `shard` is empty unless it is a shard.
 pub(super) fn skip_damage_if_requested(

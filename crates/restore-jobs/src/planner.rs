@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use futures::FutureExt;
+use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::scratch::scratch_in_memory;
-use headwater_backup::replica_set::{ReplicaSetContext, lost_blocks};
 use headwater_cluster::State;
 use headwater_cluster::command::PinnedImage;
 use headwater_head::LostRange;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Feature, ReplicaSetId};
-use headwater_point_in_time::materialize::{Extent, PointInTimeData};
+use headwater_point_in_time::materialize::Extent;
 use headwater_point_in_time::plan::Plan;
 use headwater_point_in_time::routing::catalog::Catalog;
 use headwater_point_in_time::routing::{Merged, Repeats};
@@ -30,12 +30,12 @@ use headwater_restorable::catalog::{ClusterAtTime, Need, Opener, resolve};
 use headwater_restorable::eras::cluster_time;
 use headwater_restorable::expiry::{attribute_to_expiry, retry_if_expired};
 use headwater_restorable::inventory::image_ref;
-use headwater_restorable::materialize::{head_error, materialize};
+use headwater_restorable::materialize::materialize;
 use headwater_restorable::plan::{oplog_until, plan_at};
 use headwater_restorable::subject::Subject;
 use parking_lot::Mutex;
 
-use super::damage::{left_out, skip_damage_if_requested};
+use super::damage::{left_out, lost_despite_stand_in, lost_ranges, skip_damage_if_requested};
 use super::read_back::provenance;
 use super::request::{chosen, selection};
 use super::sharding::ShardingAdvice;
@@ -138,22 +138,15 @@ impl Outliner<'_> {
         }
         // Config servers that are a shard too were surveyed already, under the empty name.
         if shard != CONFIG_SHARD && plan.base.is_damaged() {
-            let lost = lost_ranges(set, &data).await?;
+            let mut lost = lost_ranges(set, &data).await?;
+            // A follower compares the trees of two points in time, so no other image can stand in.
+            if self.request.follow.is_none() {
+                lost = lost_despite_stand_in(set, plan, &data, lost).await?;
+            }
             self.lost.lock().push((shard.to_owned(), lost));
         }
         Ok(Arc::new(data))
     }
-}
-
-async fn lost_ranges(set: &ReplicaSetContext, data: &PointInTimeData) -> Result<Vec<LostRange>, RequestError> {
-    let mut survey = lost_blocks::survey(set).await?;
-    let mut lost = Vec::new();
-    for collection in data.head().collections() {
-        let holes = survey.layers(collection.layers()).await.map_err(head_error)?;
-        let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
-        lost.extend(LostRange::joined(holes.iter().map(range).collect()));
-    }
-    Ok(lost)
 }
 
 #[async_trait]

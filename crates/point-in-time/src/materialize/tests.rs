@@ -3,7 +3,7 @@
 use bson::{Uuid, doc};
 use headwater_head::Begin;
 use headwater_head::tree::Cursor;
-use headwater_model::{DeploymentName, Incarnation, ReplicaSetId};
+use headwater_model::{BlockId, DeploymentName, Incarnation, ReplicaSetId};
 use headwater_protocol::frame::{self, Frame, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
 use headwater_store::backend::memory::MemoryObjects;
@@ -278,37 +278,97 @@ async fn read_despite_losses(data: &PointInTimeData) -> Vec<String> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn parallel_ranges_give_the_documents_and_the_losses_of_one_scan() {
-    let (memory, host) = (Arc::new(MemoryBlocks::new()), headwater_host::Host::real().unwrap());
-    let begin = Begin {
-        tail_after: at(0),
-        begin_applying: at(0),
-    };
-    let mut head = Head::new(memory.clone(), "8.0.0", begin).unwrap();
-    head.apply(entry(1, "c", doc! { "create": "c" })).unwrap();
-    for n in 2..1502 {
-        let document = doc! { "_id": n as i32, "text": "x".repeat(10_000) };
-        head.apply(entry(n, "i", document)).unwrap();
+/// An image of a collection with many leaves, in blocks of its own.
+struct Leafy {
+    memory: Arc<MemoryBlocks>,
+    image: Image,
+    leaves: Vec<BlockId>,
+}
+
+impl Leafy {
+    async fn new(create: Document) -> Leafy {
+        let memory = Arc::new(MemoryBlocks::new());
+        let begin = Begin {
+            tail_after: at(0),
+            begin_applying: at(0),
+        };
+        let mut head = Head::new(memory.clone(), "8.0.0", begin).unwrap();
+        head.apply(entry(1, "c", create)).unwrap();
+        for n in 2..1502 {
+            let document = doc! { "_id": n as i32, "text": "x".repeat(10_000) };
+            head.apply(entry(n, "i", document)).unwrap();
+        }
+        head.set_consistent_from(at(1));
+        let image = head.image(&set(), Incarnation(1)).await.unwrap();
+
+        let root = &head.collection(UUID).unwrap().layers()[0].root;
+        let (mut cursor, mut leaves) = (Cursor::new(memory.clone(), Some(root), None), Vec::new());
+        while let Some((leaf, _)) = cursor.next_leaf().await.unwrap() {
+            leaves.push(leaf.id);
+        }
+        Leafy { memory, image, leaves }
     }
-    head.set_consistent_from(at(1));
-    let image = head.image(&set(), Incarnation(1)).await.unwrap();
-    let root = &head.collection(UUID).unwrap().layers()[0].root;
-    let (mut cursor, mut leaves) = (Cursor::new(memory.clone(), Some(root), None), Vec::new());
-    while let Some((leaf, _)) = cursor.next_leaf().await.unwrap() {
-        leaves.push(leaf.id);
-    }
-    for lost in [None, Some(leaves.len() * 9 / 10), Some(3)] {
+
+    /// Opens the image, and then loses the leaves with these numbers.
+    async fn without(&self, lost: &[usize]) -> PointInTimeData {
         let instant = PointInTime {
-            image: image.clone(),
+            image: self.image.clone(),
             oplog: None,
-            until: image.applied.ts,
+            until: self.image.applied.ts,
             prepared: Prepared::AtEntry,
             extent: Extent::Everything,
         };
-        let data = materialize(memory.clone(), Arc::new(MemoryBlocks::new()), instant).await;
-        let data = data.unwrap();
-        lost.into_iter().for_each(|leaf| memory.lose(leaves[leaf]));
+        let data = materialize(self.memory.clone(), Arc::new(MemoryBlocks::new()), instant).await;
+        lost.iter().for_each(|leaf| self.memory.lose(self.leaves[*leaf]));
+        data.unwrap()
+    }
+}
+
+async fn losses(data: &PointInTimeData) -> Vec<LostRange> {
+    let (mut rows, mut lost) = (data.rows(UUID, None).await.unwrap(), Vec::new());
+    loop {
+        match rows.next_batch().await {
+            Ok(batch) if batch.is_empty() => return LostRange::joined(lost),
+            Ok(_) => {}
+            Err(SourceError::Lost { range, .. }) => lost.push(*range),
+            Err(other) => panic!("{other}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stand_in_leaves_lost_only_what_it_lacks_too() {
+    let plain = doc! { "create": "c" };
+    let capped = doc! { "create": "c", "capped": true, "size": 1 << 30 };
+    let cases: [(&Document, [&[usize]; 3]); 6] = [
+        (&plain, [&[0, 3], &[1, 4], &[]]),
+        (&plain, [&[2, 3, 4], &[0, 3], &[3]]),
+        (&plain, [&[1, 3], &[0, 1, 2], &[1]]),
+        (&capped, [&[1, 3], &[], &[]]),
+        (&capped, [&[1], &[2, 3], &[1]]),
+        (&capped, [&[], &[2], &[]]),
+    ];
+    for (create, lacked) in cases {
+        let without = async |lost| Leafy::new(create.clone()).await.without(lost).await;
+        let own = without(lacked[0]).await;
+        let other = Arc::new(without(lacked[1]).await);
+        let wanted = without(lacked[2]).await;
+        let planned = own.lost_by_both(losses(&own).await, &losses(&other).await);
+        assert_eq!(planned, losses(&wanted).await, "{lacked:?}");
+
+        let build = move || futures::future::ready(Ok(Some(other.clone() as Arc<dyn Source>)));
+        let completed = own.with_stand_in(StandIn::new(move || Box::pin(build())));
+        let found = read_despite_losses(&completed).await;
+        assert_eq!(found, read_despite_losses(&wanted).await, "{lacked:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parallel_ranges_give_the_documents_and_the_losses_of_one_scan() {
+    let host = headwater_host::Host::real().unwrap();
+    let leafy = Leafy::new(doc! { "create": "c" }).await;
+    for lost in [None, Some(leafy.leaves.len() * 9 / 10), Some(3)] {
+        let data = leafy.without(lost.as_slice()).await;
         let serial = read_despite_losses(&data).await;
         assert_eq!(serial.iter().any(|one| one.contains("LostRange")), lost.is_some());
         assert!(serial.len() > 1400);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use bson::{Document, doc};
 use headwater_tests::damage::{PACK_IS_DAMAGED, PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::verification::{comes_back, set_of};
 use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, is_long_run, until};
@@ -205,6 +206,38 @@ async fn without_a_daemon_nothing_is_skipped_that_an_earlier_snapshot_and_the_op
     }
     let options = ["--at", "latest", "--skip-damaged", "--store", &store];
     is_restored(&env, &headwater, &options, &held(&source).await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_snapshots_with_different_damage_complete_each_other() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error(PACK_IS_DAMAGED);
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
+    protect(&mut headwater, &source, &[]).await?;
+    let first_packs = objects(&headwater, "/blocks/")?;
+
+    // The second snapshot shares no block of the archive with the first.
+    let archive = source.client().database("shop").collection::<Document>("archive");
+    archive.drop().await?;
+    archive.insert_many((0..3000).map(|id| doc! { "_id": id })).await?;
+    shop::rewrite_archive(&source, 1).await?;
+    change(&headwater, &source).await?;
+    headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+    change(&headwater, &source).await?;
+
+    headwater.daemon()?.kill()?;
+    let packs = objects(&headwater, "/blocks/")?;
+    let largest_later = packs.iter().find(|pack| !first_packs.contains(pack));
+    for pack in [first_packs.first(), largest_later] {
+        flip(pack.context("no pack")?, |len| len / 2)?;
+    }
+    headwater.start_daemon().await?;
+    finds_damage(&headwater).await?;
+
+    let status = headwater.json(&["verify", "status", "default"]).await?;
+    ensure!(status["damage"].as_array().map(Vec::len) == Some(2), "{status}");
+    is_restored(&env, &headwater, &["--at", "latest"], &held(&source).await?).await
 }
 
 /// The kinds of objects, by a part of their paths. Packs are chosen more often, since most bytes are there.
