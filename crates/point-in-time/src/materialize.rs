@@ -517,18 +517,19 @@ impl PointInTimeData {
         PointInTimeData { stand_in, ..self }
     }
 
-    /// What [`Source::rows`] lacks, if this image has lost the ranges `own`, and its stand-in the `others`.
-    pub fn lost_by_both(&self, own: Vec<LostRange>, others: &[LostRange]) -> Vec<LostRange> {
-        let mut lost = Vec::new();
-        for range in own {
-            let collection = self.head.collection(range.collection);
-            if !collection.is_some_and(|collection| collection.is_capped()) {
-                lost.extend(others.iter().filter_map(|other| range.shared_with(other)));
-            } else if others.iter().any(|other| other.collection == range.collection) {
-                lost.push(range);
-            }
-        }
-        lost
+    /// What [`Source::rows`] lacks, if this image has lost the joined ranges `own`, and its stand-in the `others`.
+    pub fn lost_by_both(&self, own: &[LostRange], others: &[LostRange]) -> Vec<LostRange> {
+        let of_collection = |own: &[LostRange]| {
+            let uuid = own[0].collection;
+            let is_capped = self
+                .head
+                .collection(uuid)
+                .is_some_and(|collection| collection.is_capped());
+            let others = Vec::from_iter(others.iter().filter(|other| other.collection == uuid).cloned());
+            stand_in::lost_by_both(own, &others, is_capped)
+        };
+        let by_collection = own.chunk_by(|range, next| range.collection == next.collection);
+        by_collection.flat_map(of_collection).collect()
     }
 
     /// The last entry that is applied.

@@ -2,7 +2,7 @@
 //!
 //! Window images and the recovery image only shorten a replay, and no second copy has their newest blocks. So nothing counts as lost
 //! before the snapshot and the oplog after it have failed too. Likewise, two images that need different damaged packs complete each
-//! other. Only one image stands in, since each costs a replay.
+//! other. Only one snapshot stands in, since each costs a replay. A restore does not keep it from expiring.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ fn may_need_stand_in(set: &ReplicaSetContext, plan: &Plan) -> bool {
     is_shortcut(plan) || (is_damaged && !plan.verbatim)
 }
 
-/// The plan for the same point in time from the image that stands in for that of `plan`, if there is one.
+/// The plan for the same point in time from the snapshot that stands in for the image of `plan`, if there is one.
 pub async fn stand_in_plan(set: &ReplicaSetContext, plan: &Plan) -> Result<Option<Plan>, RequestError> {
     if !may_need_stand_in(set, plan) {
         return Ok(None);
@@ -44,10 +44,9 @@ pub async fn stand_in_plan(set: &ReplicaSetContext, plan: &Plan) -> Result<Optio
     let state = set.ctx.control.state();
     let damage_of = |base: &Base| state.damaged_packs(&set.id, base.snapshot.as_ref());
     let own_damage = damage_of(&plan.base);
-    bases.retain(|base| base.incarnation == plan.incarnation());
-    if own_damage.is_empty() {
-        bases.retain(|base| base.snapshot.is_some());
-    } else {
+    // The recovery image is replaced too soon for a plan to count on it.
+    bases.retain(|base| base.snapshot.is_some() && base.incarnation == plan.incarnation());
+    if !own_damage.is_empty() {
         // An image that needs all the same damaged packs usually lacks the same documents.
         bases.retain(|base| !damage_of(base).is_superset(&own_damage));
     }

@@ -52,7 +52,7 @@ pub(super) async fn lost_despite_stand_in(
     let Some(stand_in) = build_stand_in(set, plan, blocks(set), &outline).boxed().await? else {
         return Ok(lost);
     };
-    Ok(data.lost_by_both(lost, &lost_ranges(set, &stand_in).await?))
+    Ok(data.lost_by_both(&lost, &lost_ranges(set, &stand_in).await?))
 }
 
 /// Lets the source of one replica set skip lost ranges, if the request asks for that. `shard` is empty unless it is a shard.

@@ -1,5 +1,6 @@
 //! Gives a scan the documents that its image has lost, from the same point in time as another image gives it.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
@@ -49,14 +50,17 @@ impl StandIn {
         after: Option<Bytes>,
     ) -> Box<dyn Rows + 'a> {
         Box::new(FilledRows {
-            own: Scan { rows, uuid, after },
+            own: rows,
+            uuid,
+            after,
             stand_in: self,
             gap: None,
+            filler: None,
         })
     }
 
     /// The same for a capped collection. Its lost documents lie anywhere in the order of insertion, so the stand-in takes over, and
-    /// only if it has lost none.
+    /// only if it lacks nothing that `rows` have.
     pub(super) fn replacing<'a>(
         &'a self,
         rows: Box<dyn Rows + 'a>,
@@ -64,39 +68,26 @@ impl StandIn {
         after: Option<Bytes>,
     ) -> Box<dyn Rows + 'a> {
         Box::new(ReplacedRows {
-            own: Scan { rows, uuid, after },
+            rows: CappedScan::of(rows),
+            uuid,
+            after,
             stand_in: Some(self),
-            loss: None,
+            is_replaced: false,
         })
     }
 }
 
-/// The rows of a collection, and how far they are returned.
-struct Scan<'a> {
-    rows: Box<dyn Rows + 'a>,
-    uuid: CollectionUuid,
-    /// The key of the last row that was returned.
-    after: Option<Bytes>,
-}
+/// What one call of [`Rows::next_batch`] gives.
+type Batch = Result<Vec<Row>, SourceError>;
 
-impl Scan<'_> {
-    fn returning(&mut self, batch: Vec<Row>) -> Vec<Row> {
-        if let Some(last) = batch.last() {
-            self.after = Some(last.key.clone());
-        }
-        batch
-    }
-}
-
-/// A lost range that a scan has skipped. It is kept until it is filled, so that a call after an error skips nothing.
-struct Gap<'a> {
-    range: Box<LostRange>,
+/// A lost range that a scan has skipped.
+#[derive(Clone)]
+struct Gap {
+    range: LostRange,
     cause: String,
-    /// The rows of the stand-in, once they are open.
-    filler: Option<Box<dyn Rows + 'a>>,
 }
 
-impl Gap<'_> {
+impl Gap {
     fn loss(&self, range: LostRange) -> SourceError {
         SourceError::Lost {
             range: Box::new(range),
@@ -105,114 +96,195 @@ impl Gap<'_> {
     }
 }
 
+/// The rows of the stand-in from the first gap on. One scan serves all gaps, since a lost pack causes thousands.
+struct Filler<'a> {
+    rows: Box<dyn Rows + 'a>,
+    /// What it has read beyond the last gap.
+    ahead: Option<Batch>,
+}
+
+impl Filler<'_> {
+    /// The next rows or the next loss within a gap; `None` at its end. The rows may be none.
+    async fn next_within(&mut self, gap: &Gap) -> Result<Option<Vec<Row>>, SourceError> {
+        let batch = match self.ahead.take() {
+            Some(batch) => batch,
+            None => self.rows.next_batch().await,
+        };
+        let until = &gap.range.until;
+
+        match batch {
+            Ok(mut rows) if rows.first().is_some_and(|first| first.key <= until.0) => {
+                let beyond = rows.split_off(rows.partition_point(|row| row.key <= until.0));
+                self.ahead = (!beyond.is_empty()).then_some(Ok(beyond));
+                Ok(Some(rows))
+            }
+            Err(SourceError::Lost { range, cause }) if range.after.as_ref() < Some(until) => {
+                let shared = range.shared_with(&gap.range);
+                if range.until > *until {
+                    let after = Some(until.clone());
+                    let range = Box::new(LostRange { after, ..*range });
+                    self.ahead = Some(Err(SourceError::Lost { range, cause }));
+                }
+                shared.map_or(Ok(Some(Vec::new())), |shared| Err(gap.loss(shared)))
+            }
+            beyond @ (Ok(_) | Err(SourceError::Lost { .. })) => {
+                self.ahead = Some(beyond);
+                Ok(None)
+            }
+            Err(other) => Err(other),
+        }
+    }
+}
+
 struct FilledRows<'a> {
-    own: Scan<'a>,
+    own: Box<dyn Rows + 'a>,
+    uuid: CollectionUuid,
+    /// The key of the last row that was returned.
+    after: Option<Bytes>,
     stand_in: &'a StandIn,
-    gap: Option<Gap<'a>>,
+    /// The gap that is being filled. It stays if the stand-in cannot be built at present, so that a repeated call skips nothing.
+    gap: Option<Gap>,
+    filler: Option<Filler<'a>>,
 }
 
 impl FilledRows<'_> {
-    /// The next rows of the open gap, of which there may be none. It closes the gap at its end.
-    async fn fill(&mut self) -> Result<Vec<Row>, SourceError> {
-        let Some(gap) = &mut self.gap else {
-            return Ok(Vec::new());
-        };
-        let filler = match &mut gap.filler {
+    /// The next rows of a gap, which may be none. It closes the gap at its end.
+    async fn fill(&mut self, gap: Gap) -> Batch {
+        let before_gap = gap.range.after.clone().map(|key| key.0);
+        let after = before_gap.max(self.after.clone());
+        let filler = match &mut self.filler {
             Some(filler) => filler,
             None => {
                 let Some(source) = self.stand_in.source().await? else {
-                    let loss = gap.loss(*gap.range.clone());
                     self.gap = None;
-                    return Err(loss);
+                    return Err(gap.loss(gap.range.clone()));
                 };
-                let before_gap = gap.range.after.clone().map(|key| key.0);
-                let after = before_gap.max(self.own.after.clone());
-                gap.filler.insert(source.rows(self.own.uuid, after).await?)
+                let rows = source.rows(self.uuid, after.clone()).await?;
+                self.filler.insert(Filler { rows, ahead: None })
             }
         };
 
-        let (filled, is_at_end) = match filler.next_batch().await {
-            Ok(mut batch) => {
-                let is_at_end = batch.last().is_none_or(|last| last.key >= gap.range.until.0);
-                batch.retain(|row| row.key <= gap.range.until.0);
-                (Ok(batch), is_at_end)
-            }
-            Err(SourceError::Lost { range, .. }) => {
-                let shared = range.shared_with(&gap.range);
-                let filled = shared.map_or(Ok(Vec::new()), |shared| Err(gap.loss(shared)));
-                (filled, range.until >= gap.range.until)
-            }
-            Err(other) => return Err(other),
-        };
-        if is_at_end {
+        let Some(mut rows) = filler.next_within(&gap).await? else {
             self.gap = None;
+            return Ok(Vec::new());
+        };
+        rows.retain(|row| after.as_ref() < Some(&row.key));
+        Ok(rows)
+    }
+
+    async fn next_rows(&mut self) -> Batch {
+        loop {
+            while let Some(gap) = self.gap.clone() {
+                let rows = self.fill(gap).await?;
+                if !rows.is_empty() {
+                    return Ok(rows);
+                }
+            }
+
+            match self.own.next_batch().await {
+                Err(SourceError::Lost { range, cause }) => self.gap = Some(Gap { range: *range, cause }),
+                batch => return batch,
+            }
         }
-        filled
     }
 }
 
 #[async_trait]
 impl Rows for FilledRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        loop {
-            while self.gap.is_some() {
-                let batch = self.fill().await?;
-                if !batch.is_empty() {
-                    return Ok(self.own.returning(batch));
-                }
-            }
+    async fn next_batch(&mut self) -> Batch {
+        let rows = self.next_rows().await?;
+        if let Some(last) = rows.last() {
+            self.after = Some(last.key.clone());
+        }
+        Ok(rows)
+    }
+}
 
-            match self.own.rows.next_batch().await {
-                Err(SourceError::Lost { range, cause }) => {
-                    let filler = None;
-                    self.gap = Some(Gap { range, cause, filler });
-                }
-                batch => return Ok(self.own.returning(batch?)),
+/// The rows of a capped collection, which report their losses before the first document.
+struct CappedScan<'a> {
+    rows: Box<dyn Rows + 'a>,
+    /// What was read to learn of the losses, and is not returned yet.
+    waiting: VecDeque<Batch>,
+}
+
+impl<'a> CappedScan<'a> {
+    fn of(rows: Box<dyn Rows + 'a>) -> CappedScan<'a> {
+        let waiting = VecDeque::new();
+        CappedScan { rows, waiting }
+    }
+
+    /// The lost ranges. Call it before anything is returned.
+    async fn losses(&mut self) -> Result<Vec<LostRange>, SourceError> {
+        while self.waiting.back().is_none_or(Result::is_err) {
+            match self.rows.next_batch().await {
+                batch @ (Ok(_) | Err(SourceError::Lost { .. })) => self.waiting.push_back(batch),
+                Err(other) => return Err(other),
             }
         }
+
+        let ranges = self.waiting.iter().filter_map(|batch| match batch {
+            Err(SourceError::Lost { range, .. }) => Some(LostRange::clone(range)),
+            _ => None,
+        });
+        Ok(LostRange::joined(ranges.collect()))
     }
 }
 
 struct ReplacedRows<'a> {
-    own: Scan<'a>,
+    rows: CappedScan<'a>,
+    uuid: CollectionUuid,
+    /// The key after which the rows begin.
+    after: Option<Bytes>,
     /// `None` once it is decided whether the stand-in takes over.
     stand_in: Option<&'a StandIn>,
-    /// The first loss. It is kept if the stand-in cannot be read, so that a repeated call skips nothing.
-    loss: Option<SourceError>,
+    is_replaced: bool,
 }
 
 #[async_trait]
 impl Rows for ReplacedRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        let Some(stand_in) = self.stand_in else {
-            return self.own.rows.next_batch().await;
-        };
-
-        let batch = match self.loss.take() {
-            Some(loss) => Err(loss),
-            None => self.own.rows.next_batch().await,
-        };
-        let loss = match batch {
-            Err(loss @ SourceError::Lost { .. }) => loss,
-            batch => return Ok(self.own.returning(batch?)),
-        };
-
-        self.loss = Some(loss.clone());
-        let Some(source) = stand_in.source().await? else {
-            self.stand_in = None;
-            return Err(loss);
-        };
-        // A capped collection reports its losses before its first row.
-        let mut rows = source.rows(self.own.uuid, self.own.after.clone()).await?;
-        let first = match rows.next_batch().await {
-            Err(SourceError::Lost { .. }) => Err(loss),
-            first => {
-                let first = first?;
-                self.own.rows = rows;
-                Ok(first)
+    async fn next_batch(&mut self) -> Batch {
+        if let Some(stand_in) = self.stand_in {
+            let own_losses = self.rows.losses().await?;
+            if !own_losses.is_empty()
+                && let Some(source) = stand_in.source().await?
+            {
+                let mut other = CappedScan::of(source.rows(self.uuid, self.after.clone()).await?);
+                self.is_replaced = are_within(&other.losses().await?, &own_losses);
+                if self.is_replaced {
+                    self.rows = other;
+                }
             }
-        };
-        self.stand_in = None;
-        first
+            self.stand_in = None;
+        }
+
+        match self.rows.waiting.pop_front() {
+            Some(batch) => batch,
+            None => self.rows.rows.next_batch().await,
+        }
     }
+
+    /// A damaged collection cannot be trimmed to its cap, so its count may include documents that the stand-in has rightly removed.
+    fn passed_over(&self) -> Option<u64> {
+        (!self.is_replaced).then_some(0)
+    }
+}
+
+fn are_within(ranges: &[LostRange], joined: &[LostRange]) -> bool {
+    let is_within = |range: &LostRange| {
+        joined
+            .iter()
+            .any(|wider| range.shared_with(wider).as_ref() == Some(range))
+    };
+    ranges.iter().all(is_within)
+}
+
+/// What the rows of one collection lack, if its image has lost the joined ranges `own`, and the stand-in the `others`.
+pub(super) fn lost_by_both(own: &[LostRange], others: &[LostRange], is_capped: bool) -> Vec<LostRange> {
+    if is_capped && !are_within(others, own) {
+        return own.to_vec();
+    }
+    let shared = own
+        .iter()
+        .flat_map(|range| others.iter().filter_map(|other| range.shared_with(other)));
+    shared.collect()
 }

@@ -340,11 +340,13 @@ async fn losses(data: &PointInTimeData) -> Vec<LostRange> {
 async fn a_stand_in_leaves_lost_only_what_it_lacks_too() {
     let plain = doc! { "create": "c" };
     let capped = doc! { "create": "c", "capped": true, "size": 1 << 30 };
-    let cases: [(&Document, [&[usize]; 3]); 6] = [
+    let cases: [(&Document, [&[usize]; 3]); 8] = [
         (&plain, [&[0, 3], &[1, 4], &[]]),
         (&plain, [&[2, 3, 4], &[0, 3], &[3]]),
         (&plain, [&[1, 3], &[0, 1, 2], &[1]]),
+        (&plain, [&[1, 40, 41, 90], &[2, 39, 40, 60], &[40]]),
         (&capped, [&[1, 3], &[], &[]]),
+        (&capped, [&[1, 2, 5], &[2], &[2]]),
         (&capped, [&[1], &[2, 3], &[1]]),
         (&capped, [&[], &[2], &[]]),
     ];
@@ -353,7 +355,7 @@ async fn a_stand_in_leaves_lost_only_what_it_lacks_too() {
         let own = without(lacked[0]).await;
         let other = Arc::new(without(lacked[1]).await);
         let wanted = without(lacked[2]).await;
-        let planned = own.lost_by_both(losses(&own).await, &losses(&other).await);
+        let planned = own.lost_by_both(&losses(&own).await, &losses(&other).await);
         assert_eq!(planned, losses(&wanted).await, "{lacked:?}");
 
         let build = move || futures::future::ready(Ok(Some(other.clone() as Arc<dyn Source>)));
