@@ -141,6 +141,7 @@ fn inputs_of(state: &State, set: &ReplicaSetId, level: Level) -> Option<Retentio
         }),
         newest: recovery_image.map(|image| image.at),
         follows: deployment.active && !is_removed,
+        keeps_repairs_by_reach: level.has(Feature::RepairsByReach),
     };
 
     if level.has(Feature::RetentionByReach) {

@@ -112,6 +112,8 @@ pub struct RetentionInputs {
     pub newest: Option<Optime>,
     /// Whether the backup is kept current: its deployment is not stopped, and it is no removed shard.
     pub follows: bool,
+    /// Whether a repair also stays for the oplog before the point-in-time window, as it does from level 6 on.
+    pub keeps_repairs_by_reach: bool,
 }
 
 impl RetentionInputs {
@@ -166,8 +168,6 @@ pub fn plan(
     let mut plan = RetentionPlan::default();
     for snapshot in snapshots {
         let is_same = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
-        let precedes_snapshot =
-            |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
             (KeepReason::Keep, snapshot.keep),
             (
@@ -177,7 +177,7 @@ pub fn plan(
             (KeepReason::Window, bases.iter().any(|base| is_same(Some(base)))),
             (
                 KeepReason::Repair,
-                snapshot.is_repair && bases.iter().any(precedes_snapshot),
+                snapshot.is_repair && is_repair_needed(inputs, snapshot, snapshots, &bases),
             ),
             (KeepReason::LastGood, is_same(last_good)),
             (KeepReason::Newest, snapshot.is_incomplete && is_same(newest)),
@@ -208,6 +208,22 @@ pub fn plan(
         plan.set_oplog_needed(held.chain([window]).collect());
     }
     plan
+}
+
+/// Whether a restore could replay past a repair if its snapshot were gone, and so lack what the repair brought. The bases of the
+/// window are not enough: an ended incarnation keeps older oplog, which is still offered, and a user may make the window longer.
+fn is_repair_needed(
+    inputs: &RetentionInputs,
+    repair: &CompletedSnapshot,
+    snapshots: &[CompletedSnapshot],
+    bases: &[&CompletedSnapshot],
+) -> bool {
+    let is_earlier = |other: &CompletedSnapshot| other.incarnation == repair.incarnation && other.at < repair.at;
+    let leads_to_repair = |other: &CompletedSnapshot| is_earlier(other) && other.leads_to >= Some(repair.at);
+
+    let follows_base = bases.iter().copied().any(is_earlier);
+    let is_reached = inputs.keeps_repairs_by_reach && snapshots.iter().any(leads_to_repair);
+    follows_base || is_reached
 }
 
 fn of_incarnation(
@@ -320,6 +336,7 @@ mod tests {
             head,
             newest: head.map(|head| head.at),
             follows: true,
+            keeps_repairs_by_reach: true,
         }
     }
 

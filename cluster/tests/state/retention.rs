@@ -6,7 +6,7 @@ use headwater_cluster::command::PinnedImage;
 use headwater_cluster::copies::{CopyCommand, Reach};
 use headwater_cluster::retention::{Retention, Tier};
 use headwater_cluster::timetable::ReferenceTime;
-use headwater_cluster::{Command, Hold, HoldCause, RejectionKind, Response, State, apply, codec, retention};
+use headwater_cluster::{Command, Hold, HoldCause, Level, RejectionKind, Response, State, apply, codec, retention};
 use headwater_model::{Epoch, Incarnation, KeepReason, Phase, ReplicaSetId};
 
 use crate::samples::*;
@@ -426,6 +426,50 @@ fn an_ended_incarnation_stays_restorable_until_the_current_one_is_and_its_window
     assert!(!retention::is_expired(&state, &set(), Incarnation(1)));
     done(&mut state, &trim(NEW_YEAR_S + 30 * DAY_S, late_ms));
     assert!(retention::is_expired(&state, &set(), Incarnation(1)));
+}
+
+#[test]
+fn the_copy_of_a_collection_stays_while_an_older_snapshot_could_be_replayed_past_it() {
+    let day = |day: u32| NEW_YEAR_S + day * DAY_S;
+    let now_ms = i64::from(day(40)) * 1000;
+    let mut state = three();
+    state.level = Level::SIXTH;
+    state.snapshots.get_mut(&(set(), snapshot("d20"))).unwrap().keep = true;
+
+    let mut copy = repair("copied", day(31));
+    if let Command::PublishRepair { repaired, .. } = &mut copy {
+        repaired.is_copy = true;
+    }
+    done(&mut state, &copy);
+    for (id, seconds) in [("d33", day(33)), ("d38", day(38))] {
+        done(&mut state, &scheduled(id));
+        done(&mut state, &complete_at(id, seconds));
+    }
+    done(&mut state, &recovery_image(day(40)));
+
+    // The window begins after the copy, but the oplog from day 20 on is stored, and stays whole once its incarnation ends.
+    let mut ended = state.clone();
+    let resync = Command::StartIncarnation {
+        set: set(),
+        expected: Incarnation(1),
+    };
+    done(&mut ended, &resync);
+
+    let may_expire = |state: &State| retention::may_expire(state, &set(), &snapshot("copied"), now_ms);
+    for state in [&mut state, &mut ended] {
+        assert!(!may_expire(state));
+        assert!(apply(state, &expire("copied", now_ms)).is_refused());
+    }
+
+    // An older daemon would accept the command, and all must come to the same state.
+    let mut mixed = state.clone();
+    mixed.level = Level::FIFTH;
+    assert!(!may_expire(&mixed));
+    done(&mut mixed, &expire("copied", now_ms));
+
+    done(&mut state, &trim(day(35), now_ms));
+    assert!(may_expire(&state));
+    done(&mut state, &expire("copied", now_ms));
 }
 
 fn hold_at(seconds: u32) -> Command {

@@ -169,6 +169,7 @@ features! {
         SignIn: "A key can belong to a person who has signed in through an identity provider.",
         Sweeps: "The control state records when the packs of each store were last rewritten for their dead blocks.",
         OverlappingUploads: "Agents upload several slices of one part at once.",
+        RepairsByReach: "The snapshot of a repair stays while the stored oplog leads to it from an earlier snapshot.",
     }
 }
 

@@ -21,7 +21,7 @@ pub enum KeepReason {
     InUse,
     /// A hold keeps it until a user releases the hold.
     Hold,
-    /// Restores to the instants after a repair within the point-in-time window begin with it.
+    /// Restores to the instants after a repair begin with it, and their oplog is still stored.
     Repair,
     /// It would stay but for a deletion that waits in the trash.
     Trash,
