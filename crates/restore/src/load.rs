@@ -19,7 +19,8 @@
 //!
 //! Every write waits for a majority of the target's members, but for a minute at most: then the load ends as if the target could
 //! not be reached. The [`Cursor`] records how far each collection is, and a load that gets its cursor back continues there.
-//! Batches that may have arrived before are sent again; a document that exists already is then one of ours.
+//! Batches that may have arrived before are sent again; a document that exists already is then one of ours. A capped
+//! collection begins again instead, since the order in which its documents arrived is unknown.
 
 mod about;
 mod accounts;

@@ -219,6 +219,15 @@ impl Load<'_> {
         let may_exist = self.resumed && !is_capped;
 
         let (mut reply, mut was_retried) = self.insert(to, batch, &command, may_exist).await?;
+
+        // An interrupted insert can skip documents and write later ones, and no reply shows in which order they arrived. A resumed
+        // load writes a capped collection from its beginning, so its duplicates come from a daemon that lost this restore.
+        let has_rival = self.resumed && has_only_duplicates(&reply);
+        if is_capped && (was_retried || has_rival) {
+            let detail = format!("{} is restored again from its beginning, to keep its order", to.name);
+            return Err(self.target.interrupted(&detail));
+        }
+
         if has_mixed_schema(&reply) {
             self.allow_mixed_schema(&plan.name).await?;
             // The first attempt inserted the other buckets of the batch.
@@ -227,7 +236,7 @@ impl Load<'_> {
         }
 
         let duplicates = duplicates(&reply, was_retried || may_exist)
-            .map_err(|detail| self.insert_error(item, &to.name, is_capped, batch, &reply, detail))?;
+            .map_err(|detail| self.insert_error(item, &to.name, batch, &reply, detail))?;
         let inserted = reply.get("n").and_then(number).unwrap_or_default();
         let expected = batch.documents.len() as u64;
         // A load that reads back finds missing documents then, and lists the collection in its report.
@@ -250,19 +259,10 @@ impl Load<'_> {
         &self,
         item: &Item,
         name: &Namespace,
-        is_capped: bool,
         batch: &Batch,
         reply: &Document,
         detail: String,
     ) -> LoadError {
-        // A resumed load writes a capped collection from the beginning. So documents that exist already come from another daemon,
-        // which does not know yet that it lost this restore, and their order is wrong.
-        if self.resumed && is_capped && has_only_duplicates(reply) {
-            return self
-                .target
-                .interrupted(&format!("{name} is restored again from its beginning: {detail}"));
-        }
-
         let detail = if item.kind == Kind::TimeSeries && !self.target.withholds_messages {
             add_bucket_id(detail, reply, &batch.documents)
         } else {
@@ -408,8 +408,9 @@ fn class_of_rejection(reply: &Document) -> ErrorClass {
     first.map_or(ErrorClass::Content, |error| ErrorClass::of_write_error(reply, error))
 }
 
+/// Whether the target rejected documents, and each because it existed already.
 fn has_only_duplicates(reply: &Document) -> bool {
-    write_errors(reply).all(is_duplicate)
+    duplicates(reply, true).is_ok_and(|count| count > 0)
 }
 
 /// Whether the target rejected buckets because a field has values of several types.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
+use futures::TryStreamExt;
 use headwater_tests::verification::compare;
 use headwater_tests::{Ended, Headwater};
 use rand::rngs::SmallRng;
@@ -14,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::dbpath::shop::commands;
 use crate::setup::case::{Case, count, fill, json, names, run, says};
-use crate::versions::double::{Double, name_of};
+use crate::versions::double::{Double, name_of, refusal};
 
 const COLLECTIONS: [&str; 4] = ["orders", "customers", "log", "empty"];
 
@@ -244,6 +245,27 @@ async fn a_right_target_passes_and_the_verdict_says_what_it_cannot_know() -> Res
         0,
         &["with no difference"],
     )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_capped_collection_keeps_its_order_if_an_insert_is_repeated() -> Result<()> {
+    let mut stage = Stage::new().await?;
+    let is_insert = |command: &Document| command.get_str("insert").is_ok_and(|name| name == "log");
+
+    // The last document arrives first, as from an insert of a killed daemon. An election then hides the reply that would show it.
+    let early = Disturbance::Run("{insert: 'log', documents: [{_id: 199, n: 199}]}");
+    let mut is_first = true;
+    stage.proxy.on_reply(move |command, reply| {
+        if is_insert(command) && std::mem::take(&mut is_first) {
+            *reply = refusal(11602, "operation was interrupted");
+        }
+    });
+    says(&stage.restore(&[], is_insert, early, false).await?, 0, &[])?;
+
+    let log = stage.proxy.behind.client().database("shop").collection("log");
+    let found: Vec<Document> = log.find(doc! {}).await?.try_collect().await?;
+    assert_eq!(found, Vec::from_iter((0..200).map(|id| doc! { "_id": id, "n": id })));
+    Ok(())
 }
 
 /// Whether a command is one of the restore, and not of the driver's monitor.
