@@ -312,6 +312,12 @@ impl ReplicaSetContext {
         let look = if reopen { None } else { self.probes.exchange(&request) };
         let sessions = self.searches.exchange(&request);
         let clocks = self.clock_offsets(&request);
+
+        // `deployment add` returns once the report shows, and its warning about a second backup needs the id of the source.
+        if !reopen {
+            self.record_source(state.level, record, request.members, request.source_id)
+                .await;
+        }
         self.live_status.record_agent_report(AgentReport {
             agent: request.agent,
             received: Some(arrived),
@@ -336,8 +342,6 @@ impl ReplicaSetContext {
             });
         }
 
-        self.record_source(state.level, record, request.members, request.source_id)
-            .await;
         if let Some(entry) = request.written_noop {
             self.record_noop(entry).await?;
         }

@@ -208,6 +208,27 @@ async fn a_report_that_waited_is_as_old_as_its_arrival() {
     assert_eq!(known.source_heard, Some(arrived - Duration::from_secs(2)));
 }
 
+/// `deployment add` returns once the report shows, and needs the id for its warning about a second backup of one source.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_report_shows_only_after_the_id_of_its_source() {
+    let set = registered().await;
+    raise_level(&set, Level::OWN).await;
+    let report = serde_json::json!({
+        "agent": "agent-1", "incarnation": opened(&set).await.incarnation, "source_id": "the id",
+    });
+    let mut request = std::pin::pin!(set.poll(serde_json::from_value(report).unwrap(), Instant::now()));
+
+    let watched = std::future::poll_fn(|context| {
+        let progress = request.as_mut().poll(context);
+        if set.live_status.last_report().received.is_some() {
+            assert_eq!(set.record().unwrap().1.source_id.as_deref(), Some("the id"));
+        }
+        progress
+    });
+    watched.await.unwrap();
+    assert!(set.live_status.last_report().received.is_some());
+}
+
 /// If an agent slept while another one streamed, its own lost place in the oplog does not end the incarnation.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_streaming_agent_can_end_an_incarnation() {
