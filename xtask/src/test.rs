@@ -99,7 +99,7 @@ fn run_quick() -> Result<()> {
     let tests = demo::compiling_alike(tests).with("PROPTEST_RNG_SEED", PROPERTY_SEED);
     tests.run()?;
 
-    // The demo runs alone. Beside a compiler its `updateMany` can take minutes, and then looks like ordinary traffic.
+    // The demo runs alone. Beside a compiler its `updateMany` can take minutes.
     demo::play()?;
     eprintln!(
         "Skipped: the tests with servers. `--tier first` runs the main ones, and `cargo xtask verify` the whole gate."

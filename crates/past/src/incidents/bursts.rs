@@ -21,6 +21,7 @@ use super::thresholds::{
     SAMPLE_MIN, STATEMENT_GAP, is_nearly_all,
 };
 use crate::activity::{Mark, MarkId, Span, distinct_documents};
+use crate::kind::Kind;
 use crate::sessions::Writer;
 use crate::time::{Millis, PAUSE, millis};
 
@@ -117,7 +118,7 @@ impl Precedents<'_> {
         };
         let may_recur = || lacks_history && span.duration() > PAUSE && seconds.iter().all(is_small);
         let lasts = seconds.len() as Millis * 1000 > PAUSE || may_recur();
-        if !lasts {
+        if !lasts || self.is_uniform_scan(series_id, marks) {
             return false;
         }
 
@@ -190,8 +191,7 @@ impl Precedents<'_> {
     /// Finds long statements such as `updateMany`, as ranges of `marks`. Such a statement changes each existing document once. It
     /// writes in *spurts* with stalls between them, and continues in the order of `_id` or with batches of one value.
     pub fn scans(&self, series_id: usize, marks: &[&Mark]) -> Vec<Range<usize>> {
-        let kind = &self.activity.series[series_id].kind;
-        if kind.has_session || kind.operation == Operation::Insert {
+        if !may_be_scan(&self.activity.series[series_id].kind) {
             return Vec::new();
         }
 
@@ -209,21 +209,41 @@ impl Precedents<'_> {
             let range = next..next + scan_marks.len();
             next = range.end;
 
-            let span = Span::of(scan_marks.iter().copied());
-            if span.count < LARGE_CHANGE || span.duration() <= PAUSE || spurts.len() < SAMPLE_MIN {
-                continue;
-            }
-
-            // A job that takes a batch now and then looks the same, but has been running since the history began.
-            let stalls = spurts.windows(2).map(|pair| stall(pair[0], pair[1]));
-            let history_before = span.begin - millis(self.activity.begin);
-            let has_clear_start = stalls.max().is_none_or(|longest| history_before > 2 * longest);
-            let covers_half_collection = || 2 * span.count >= self.activity.size(&kind.namespace, span.first);
-            if is_one_pass(&scan_marks) && (has_clear_start || covers_half_collection()) {
+            let is_long = Span::of(scan_marks.iter().copied()).duration() > PAUSE && spurts.len() >= SAMPLE_MIN;
+            if is_long && self.is_large_pass(series_id, &scan_marks) {
                 found.push(range);
             }
         }
         found
+    }
+
+    /// Whether changes are a large pass without a session that deletes, or writes one value, in the order of `_id`. That is
+    /// a statement even without a history, and however slow an overloaded server has made it.
+    pub fn is_uniform_scan(&self, series_id: usize, marks: &[&Mark]) -> bool {
+        let kind = &self.activity.series[series_id].kind;
+        let is_uniform = kind.operation == Operation::Delete || have_one_value(marks);
+        if !may_be_scan(kind) || !is_uniform || !is_in_id_order(marks) {
+            return false;
+        }
+
+        // A server holds a statement up often and briefly, while a job sleeps between its batches.
+        let stalls = Vec::from_iter(gaps(marks).filter(|gap| *gap > BULK_GAP));
+        let brief = stalls.iter().filter(|stall| **stall <= STATEMENT_GAP).count();
+        2 * brief > stalls.len() && self.is_large_pass(series_id, marks)
+    }
+
+    /// Whether changes reach many documents, each once, and are no job that takes a batch now and then.
+    fn is_large_pass(&self, series_id: usize, marks: &[&Mark]) -> bool {
+        let span = Span::of(marks.iter().copied());
+        if span.count < LARGE_CHANGE || !is_one_pass(marks) {
+            return false;
+        }
+
+        // Such a job looks the same, but has been running since the history began.
+        let history_before = span.begin - millis(self.activity.begin);
+        let has_clear_start = gaps(marks).max().is_none_or(|longest| history_before > 2 * longest);
+        let namespace = &self.activity.series[series_id].kind.namespace;
+        has_clear_start || 2 * span.count >= self.activity.size(namespace, span.first)
     }
 
     /// The times in which a session did nothing else than make many of these changes, however slowly.
@@ -238,9 +258,7 @@ impl Precedents<'_> {
         let mut found = Vec::new();
         for indexes in sessions.values() {
             let session_marks = Vec::from_iter(indexes.iter().map(|index| marks[*index]));
-            let is_unbroken = session_marks
-                .windows(2)
-                .all(|pair| pair[1].begin - pair[0].end <= PAUSE);
+            let is_unbroken = gaps(&session_marks).all(|gap| gap <= PAUSE);
             let changed = distinct_documents(session_marks.iter().copied());
             // A worker of the application is among the first writers of the series, or changes a document more than once.
             let is_newcomer = indexes[0] >= SAMPLE_MIN && changed >= session_marks.len() as u64;
@@ -256,6 +274,21 @@ impl Precedents<'_> {
         }
         found
     }
+}
+
+/// Whether a statement such as `updateMany` or `deleteMany` can have made changes of this kind. The oplog has no session for those.
+fn may_be_scan(kind: &Kind) -> bool {
+    !kind.has_session && kind.operation != Operation::Insert
+}
+
+/// The times between consecutive marks.
+pub(super) fn gaps(marks: &[&Mark]) -> impl Iterator<Item = Millis> {
+    marks.windows(2).map(|pair| pair[1].begin - pair[0].end)
+}
+
+/// Whether all changes write the same values, dates aside.
+pub(super) fn have_one_value(marks: &[&Mark]) -> bool {
+    marks.iter().all(|mark| mark.value != 0 && mark.value == marks[0].value)
 }
 
 /// Whether changes reach each document once, and only those that existed before the first of them.
@@ -340,7 +373,7 @@ pub(super) fn is_in_id_order(marks: &[&Mark]) -> bool {
 /// Whether changes come at even intervals, as those of a loop do. Among the intervals of independent requests, the quartiles
 /// differ fivefold.
 pub(super) fn is_evenly_paced(marks: &[&Mark]) -> bool {
-    let mut gaps = Vec::from_iter(marks.windows(2).map(|pair| pair[1].begin - pair[0].end));
+    let mut gaps = Vec::from_iter(gaps(marks));
     gaps.sort_unstable();
     gaps.is_empty() || gaps[gaps.len() * 3 / 4] <= STATEMENT_GAP.max(2 * gaps[gaps.len() / 4])
 }

@@ -6,7 +6,7 @@
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
-use super::bursts::{is_bulk, is_evenly_paced, is_in_id_order};
+use super::bursts::{gaps, is_bulk, is_evenly_paced, is_in_id_order};
 use super::precedent::Precedents;
 use super::suspects::Suspect;
 use super::thresholds::{BULK_GAP, LARGE_CHANGE, MARGIN, MASS_CHANGE, is_nearly_all};
@@ -152,10 +152,7 @@ pub(crate) fn is_queue(series: &Series, marks: &[&Mark]) -> bool {
 
     // A worker without a session deletes like a slow statement, but waits for each reply. Waits between updates say nothing: a
     // busy server has them within one `updateMany`.
-    let waits = marks
-        .windows(2)
-        .filter(|pair| pair[1].begin - pair[0].end > BULK_GAP)
-        .count() as u64;
+    let waits = gaps(marks).filter(|gap| *gap > BULK_GAP).count() as u64;
     let awaits_replies = series.kind.operation == Operation::Delete && waits >= MASS_CHANGE.max(span.count / 2);
     let is_one_by_one = !is_bulk(marks) || awaits_replies;
     is_nearly_all(new_documents, span.count) && is_one_by_one

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bursts::{Burst, is_bulk, is_in_id_order};
+use super::bursts::{Burst, have_one_value, is_bulk, is_in_id_order};
 use super::precedent::{NEGLIGIBLE_WRITES, Precedents};
 use super::thresholds::{
     BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, MARGIN, MASS_CHANGE, REQUEST_GAP, STATEMENT_GAP,
@@ -220,10 +220,15 @@ impl Sieve<'_> {
     /// Whether one statement explains every change, so that their pace says nothing.
     fn is_one_scan(&self) -> bool {
         let marks = self.precedents.marks(&self.burst.mark_ids);
-        let scans = self.precedents.scans(self.burst.mark_ids[0].series, &marks);
-        self.past.is_empty()
-            && scans.contains(&(0..marks.len()))
-            && marks.iter().all(|mark| mark.value != 0 && mark.value == marks[0].value)
+        if !self.past.is_empty() || !have_one_value(&marks) {
+            return false;
+        }
+
+        let series_id = self.burst.mark_ids[0].series;
+        let is_long_scan = self.precedents.scans(series_id, &marks).contains(&(0..marks.len()));
+        // A uniform scan tolerates some changes out of order, which may be those of another client.
+        let never_descends = marks[1..].iter().all(|mark| mark.id_ascents == mark.count);
+        is_long_scan || (never_descends && self.precedents.is_uniform_scan(series_id, &marks))
     }
 
     /// Keeps the changes with a value that the traffic never had.

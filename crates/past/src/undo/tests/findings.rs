@@ -164,6 +164,71 @@ fn a_statement_that_stalls_and_outlasts_its_history_is_one_row() {
     }
 }
 
+/// One statement over the first `documents` leads, seconds after the backup began. An overloaded server holds up some of its
+/// changes. Also returns the time at which the operator searches.
+fn starved(seed: u64, documents: i32, write: impl Fn(&mut World, i32) -> &mut World) -> (History, i64) {
+    let mut world = World::new(seed);
+    world.ms = 4000 + world.below(20_000);
+    world.is_bad = true;
+
+    // The statement takes from a few seconds to over a minute, and has a long stall now and then.
+    let (stall_one_in, longest_stall) = [(1, 16), (4, 60), (12, 200), (1, 90), (1, 240)][seed as usize % 5];
+    for id in 0..documents {
+        for (one_in, longest) in [(stall_one_in, longest_stall), (200, 1500)] {
+            if world.below(one_in) == 0 {
+                let stall = world.below(longest);
+                world.wait(stall);
+            }
+        }
+        write(&mut world, id);
+    }
+
+    let end = world.ms + 2000;
+    world.is_bad = false;
+    if seed % 2 == 1 {
+        world.traffic([0, end], 10, 1..5);
+    }
+    (world.finish(), end)
+}
+
+#[test]
+fn a_starved_statement_in_a_young_backup_is_one_incident() {
+    for (seed, documents) in (0..20).zip([600, 600, 200].into_iter().cycle()) {
+        let (history, end) = starved(seed, documents, |w, id| {
+            w.update("crm.leads", [id], |_, lead| _ = lead.insert("tier", "none"))
+        });
+
+        let found = search(&history, [0, end], &Runs::default());
+        let summary = format!("{documents} updates of tier in crm.leads without a session");
+        assert_eq!(found.first().map(|one| &one.summary), Some(&summary), "seed {seed}");
+
+        let outcome = paste(&history, end);
+        assert_eq!((outcome.damaged, outcome.lost), (0, 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn each_deletion_of_a_starved_statement_is_selected_or_left() {
+    for seed in 0..10 {
+        let (history, end) = starved(seed, 600, |w, id| w.delete("crm.leads", [id]));
+
+        let found = search(&history, [0, end], &Runs::default());
+        let incident = found.first().filter(|one| one.selection.is_some());
+        let outcome = incident.map(|incident| undo_with_guilty_rows(&history, incident));
+        assert_eq!(outcome.map(|it| (it.damaged, it.lost)), Some((0, 0)), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_worker_that_has_gone_through_its_documents_since_the_backup_began_is_traffic() {
+    let mut world = World::new(0);
+    world.wait(100).by([], 200);
+    world.update("crm.leads", 0..200, |_, lead| _ = lead.insert("tier", "mailed"));
+    let end = world.ms;
+
+    assert_eq!(harms_without_command(&world.finish(), end), []);
+}
+
 #[test]
 fn a_slow_statement_that_sets_a_date_in_new_documents_is_no_queue() {
     let (history, end) = with_accident(0, MINUTE, |w| {
