@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-pub use money::{Bank, Business, NS, add};
+pub use money::{Bank, Business, NS, add, create_probe_databases};
 pub use truth::Truth;
 
 use crate::environment::TestEnvironment;
@@ -90,6 +90,10 @@ pub async fn run(plan: Plan) -> Result<Report> {
     observe::until_complete(&commands, plan.shards + 1)
         .await
         .with_context(|| trio.logs())?;
+
+    let mut router = cluster.router().await?;
+    create_probe_databases(&mut router).await?;
+    Diary::create_databases(&mut router).await?;
 
     let (business, latencies, mut diary) = (Business::default(), Latencies::default(), Diary::default());
     let began = Instant::now();

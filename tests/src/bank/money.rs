@@ -142,9 +142,6 @@ impl Business {
     /// Writes to one shard after the other with majority write concern, and records how long each write took.
     pub async fn probe(&self, cluster: &Shared, latencies: &Latencies) -> Result<()> {
         let mut router = cluster.router().await?;
-        for shard in router.shards() {
-            router.create_database(&format!("probe-{shard}"), &shard).await?;
-        }
         while self.is_open() {
             for shard in router.shards() {
                 let began = Instant::now();
@@ -164,6 +161,14 @@ impl Business {
         }
         Ok(())
     }
+}
+
+/// Creates a database on each shard for [`Business::probe`]. This needs every server, so it comes before any is killed.
+pub async fn create_probe_databases(router: &mut Router) -> Result<()> {
+    for shard in router.shards() {
+        router.create_database(&format!("probe-{shard}"), &shard).await?;
+    }
+    Ok(())
 }
 
 /// The statement that changes the balance of an account.

@@ -53,6 +53,16 @@ pub struct Diary {
 }
 
 impl Diary {
+    /// Creates the databases for [`Diary::write`]. This needs their shards, so it comes before any server is killed.
+    pub async fn create_databases(router: &mut Router) -> Result<()> {
+        for db in 0..DBS {
+            router
+                .create_database(&format!("shape{db}"), &format!("sh{db}"))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Number of changes.
     pub fn changes(&self) -> usize {
         self.pages.len()
@@ -62,11 +72,6 @@ impl Diary {
     pub async fn write(&mut self, business: &Business, cluster: &Shared, seed: u64) -> Result<()> {
         let mut router = cluster.router().await?;
         let mut random = SmallRng::seed_from_u64(seed);
-        for db in 0..DBS {
-            router
-                .create_database(&format!("shape{db}"), &format!("sh{db}"))
-                .await?;
-        }
         while business.is_open() {
             let mut shapes = self.pages.last().map(|page| page.after.clone()).unwrap_or_default();
             let change = self.draw(&shapes, &mut random);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use headwater_tests::bank::latency::{Latencies, Span, shares};
-use headwater_tests::bank::{Bank, Business, observe};
+use headwater_tests::bank::{Bank, Business, create_probe_databases, observe};
 use headwater_tests::headwater::Headwater;
 use headwater_tests::sharded::{Cluster, Shared};
 use headwater_tests::{TestEnvironment, ThreeDaemons};
@@ -42,6 +42,7 @@ async fn measure(rounds: usize, shards: usize) -> Result<()> {
     commands.json(&["deployment", "add", "shop", "--uri", &uri]).await?;
     trio.start_agent(0)?;
     observe::until_complete(&commands, shards + 1).await?;
+    create_probe_databases(&mut cluster.router().await?).await?;
 
     let (business, latencies) = (Business::default(), Latencies::default());
     let spans = async {
