@@ -221,9 +221,11 @@ async fn migrate_a_chunk(target: &Running) -> Result<()> {
         .find(|chunk| chunk.get_str("shard").is_ok_and(|shard| shard == "sh0"));
     let chunk = chunk.with_context(|| format!("{chunks:?}"))?;
     let command = doc! { "moveRange": TEMPORARY, "min": chunk.get("min"), "max": chunk.get("max"), "toShard": "sh2" };
-    until("a turn beside the balancer", || async {
+    // A migration waits only 500 ms for its lock, which an insert of the killed daemon may still hold.
+    let is_busy = |error: &str| error.contains("ConflictingOperationInProgress") || error.contains("LockTimeout");
+    until("a turn beside the balancer and the inserts", || async {
         match target.admin(command.clone()).await {
-            Err(error) if format!("{error:#}").contains("ConflictingOperationInProgress") => Ok(None),
+            Err(error) if is_busy(&format!("{error:#}")) => Ok(None),
             moved => moved.map(Some),
         }
     })
