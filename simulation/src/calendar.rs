@@ -416,10 +416,24 @@ impl Calendar<'_> {
         Ok(())
     }
 
+    /// The copy, once it has reached the newest snapshot that a user has kept or dated, or else after five minutes. That snapshot may
+    /// be seconds old and wait behind the daily maintenance of the copy, for which a real day has the time.
+    async fn save_copy(&self) -> copy::Saved {
+        let promised = self.promises.snapshots.keys().next_back();
+        for _ in 0..300 {
+            let (shown, objects) = copy::save(self.world, self.copy).await;
+            if shown.iter().all(|set| set.last_snapshot.as_ref() >= promised) {
+                return (shown, objects);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        copy::save(self.world, self.copy).await
+    }
+
     /// Reads each store as a command with `--store` does.
     async fn judge_stores(&mut self) -> Result<(), Violation> {
         let first = MemoryObjects::holding(self.world.parts.oracle.store().bare().contents());
-        let copied = copy::save(self.world, self.copy).await;
+        let copied = self.save_copy().await;
         for (of, saved) in [("the store", (Vec::new(), first)), ("the copy", copied)] {
             let timeline = copy::judge(self.world, saved).await?;
             let timeline = timeline.ok_or_else(|| failed(format!("{of} offers nothing")))?;

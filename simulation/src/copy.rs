@@ -95,7 +95,7 @@ pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
 }
 
 /// A state of the copy, and what the status had said of it a moment before.
-type Saved = (Vec<CopiedSet>, MemoryObjects);
+pub(crate) type Saved = (Vec<CopiedSet>, MemoryObjects);
 
 /// What the status says of the copy.
 pub(crate) async fn shown(world: &World) -> Vec<CopiedSet> {
