@@ -45,7 +45,9 @@ jobs:
         part:
           - rustdoc
           - simulation
-          - fresh-seeds
+          - fresh-seeds-1
+          - fresh-seeds-2
+          - fresh-seeds-3
           - fresh-cases
           - upgrade
           - older-upgrades
@@ -64,8 +66,8 @@ jobs:
           - other
           - large
     runs-on: ubuntu-24.04
-    # Twice the budget of a part on two cores. The fresh seeds need two hours with their build.
-    timeout-minutes: ${{ matrix.part == 'fresh-seeds' && 240 || 120 }}
+    # Twice the budget of a part on two cores.
+    timeout-minutes: 120
     container:
       image: rust:bookworm
       # Some tests create namespaces and mount file systems.

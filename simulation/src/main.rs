@@ -164,7 +164,8 @@ fn arguments(flags: Flags) -> Arguments {
     let seeds = seeds.unwrap_or_else(|| {
         #[expect(clippy::disallowed_methods, reason = "new seeds every night")]
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let from = now.unwrap_or_default().as_secs() * 1_000_000;
+        // Runs that begin within one second must not share their seeds.
+        let from = now.unwrap_or_default().as_micros() as u64;
         println!("from seed {from}, at commit {}", *COMMIT);
         from..flags.fresh.map_or(u64::MAX, |count| from.saturating_add(count.get()))
     });

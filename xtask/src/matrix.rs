@@ -11,8 +11,8 @@ use crate::chores::{build, built};
 use crate::lint::Check;
 use crate::test::{Tier, nextest, prepare};
 
-/// Fresh seeds in one run. At the last measured rate of one failure in 3400 seeds, most nights would find such a bug.
-const FRESH_SEEDS: &str = "3000";
+/// The fresh seeds of each of three parts. At the last measured rate of one failure in 3400 seeds, most nights would find such a bug.
+const FRESH_SEEDS: &str = "1000";
 
 /// What a part runs.
 #[derive(Clone, Copy)]
@@ -24,10 +24,12 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 20] = [
+const PARTS: [(&str, Work); 22] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
-    ("fresh-seeds", Work::Other(fresh_seeds)),
+    ("fresh-seeds-1", Work::Other(fresh_seeds)),
+    ("fresh-seeds-2", Work::Other(fresh_seeds)),
+    ("fresh-seeds-3", Work::Other(fresh_seeds)),
     ("fresh-cases", Work::Other(fresh_cases)),
     ("upgrade", Work::Ignored(UPGRADES)),
     ("older-upgrades", Work::Other(older_upgrades)),
