@@ -14,6 +14,7 @@ use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::integrity::AlertEvent;
 use headwater_protocol::retention::GroomRequest;
 use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::layout;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
@@ -47,6 +48,8 @@ enum Fault {
     Clone,
     /// The daemons keep running, so they continue the oplog after the part that is gone.
     StoreInUse,
+    /// A transfer is under way, and then writes a manifest that names segments which are gone.
+    CopyInUse,
 }
 
 fn fault_of(draw: &Draw) -> Fault {
@@ -57,7 +60,8 @@ fn fault_of(draw: &Draw) -> Fault {
         Fault::Copy,
         Fault::Clone,
         Fault::StoreInUse,
-    ][(draw.seed % 6) as usize]
+        Fault::CopyInUse,
+    ][(draw.seed % 7) as usize]
 }
 
 /// Sets up one quiet replica set that keeps all snapshots, with a copy and the channels.
@@ -136,6 +140,28 @@ async fn reclaim(world: &World, copy: Option<String>) -> Result<(), Violation> {
     let request = UserRequest::Reclaim(ReclaimRequest { copy, force: false });
     let done = user_actions::ask_for::<Reclaimed>(world, 0, request).await;
     done.map(drop).ok_or_else(|| failed("the store is not reclaimed"))
+}
+
+/// Reclaims the copy, which must have all that it offers as soon as it shows no problem.
+async fn reclaim_copy(world: &World, copy: &Store) -> Result<(), Violation> {
+    reclaim(world, Some("vault".to_owned())).await?;
+
+    let has_no_problem = |status: &Status| {
+        let mut sets = status.copies.iter().flat_map(|copy| &copy.replica_sets);
+        status.copies.iter().all(|copy| copy.problem.is_none()) && sets.all(|set| set.problem.is_none())
+    };
+    until(world, "that the copy has no problem", has_no_problem).await?;
+    copy::judge(world, copy::save(world, copy).await).await.map(drop)
+}
+
+/// The earlier objects of a store, and the newest manifest of its oplog from a later state.
+fn with_newest_manifest(
+    mut earlier: BTreeMap<String, Bytes>,
+    later: &BTreeMap<String, Bytes>,
+) -> BTreeMap<String, Bytes> {
+    let newest = later.iter().rfind(|(key, _)| layout::oplog::is_manifest(key));
+    earlier.extend(newest.map(|(key, bytes)| (key.clone(), bytes.clone())));
+    earlier
 }
 
 /// What a snapshot of every volume has.
@@ -292,6 +318,11 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
             parts.oracle.expect_two_histories();
             copy.set_contents(&earlier.copy).await.map_err(failed)?;
         }
+        Fault::CopyInUse => {
+            parts.oracle.expect_two_histories();
+            let torn = with_newest_manifest(earlier.copy, &copied);
+            copy.set_contents(&torn).await.map_err(failed)?;
+        }
         // It knows every marker that the original has written so far.
         Fault::Clone => clone = Some(start_clone(world, &Volumes::of(world)).await?),
     }
@@ -323,7 +354,11 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     }
 
     if is_disputed {
-        reclaim(world, (fault == Fault::Copy).then(|| "vault".to_owned())).await?;
+        if matches!(fault, Fault::Copy | Fault::CopyInUse) {
+            reclaim_copy(world, copy).await?;
+        } else {
+            reclaim(world, None).await?;
+        }
         pager.until(AlertEvent::End, AlertKind::HistoryDiffers.name()).await?;
     }
     let last = work(world).await?;

@@ -2,7 +2,7 @@
 //!
 //! `records/history.rs` explains both terms.
 
-use headwater_model::limits;
+use headwater_model::{Feature, limits};
 
 use super::replica_sets::next_epoch;
 use crate::command::HistoryCommand;
@@ -55,6 +55,11 @@ pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryC
                 ..StoreHistory::default()
             };
             state.last_epoch = state.last_epoch.max(*last_epoch);
+            if let StoreName::Copy(name) = store
+                && state.has(Feature::ReclaimedCopyChecks)
+            {
+                mark_unchecked(state, name);
+            }
         }
     }
 
@@ -62,6 +67,16 @@ pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryC
         reopen_all(state);
     }
     Ok(Response::Done)
+}
+
+/// Records that each replica set of a copy needs a check. One command does that and accepts the copy, so no failover can come between.
+fn mark_unchecked(state: &mut State, name: &str) {
+    let Some(copy) = state.copies.get_mut(name) else {
+        return;
+    };
+    for set in copy.sets.keys().cloned().collect::<Vec<_>>() {
+        copy.sets.get_or_default(&set).is_unchecked = true;
+    }
 }
 
 /// Gives every replica set a new epoch, so that its owner opens it again. An owner remembers which blocks and oplog the store

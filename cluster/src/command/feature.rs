@@ -26,6 +26,9 @@ impl Command {
             Command::SetSchedule { retention, .. } => retention.feature().unwrap_or(Feature::Format2),
             Command::RecordMembers { .. } => Feature::SourceMembers,
             Command::SetHeadStop { .. } => Feature::HeadStops,
+            Command::Copy(CopyCommand::SetReach { reach: Some(reach), .. }) if reach.is_unchecked => {
+                Feature::ReclaimedCopyChecks
+            }
             Command::Copy(CopyCommand::SetReach { reach: Some(reach), .. }) if reach.sweep.is_some() => Feature::Sweeps,
             Command::RecordSweep { .. } => Feature::Sweeps,
             Command::Copy(_) => Feature::Copies,

@@ -17,6 +17,6 @@ pub enum HistoryCommand {
     SetDisagreement(Option<Disagreement>),
     /// Asks the leader to continue with the store as it is.
     Reclaim,
-    /// Takes the store as it is. New markers and epochs begin above these.
+    /// Takes the store as it is. New markers and epochs begin above these, and a second copy awaits a check.
     Accept { last_marker: u64, last_epoch: Epoch },
 }

@@ -111,9 +111,10 @@ pub fn problems(state: &State) -> impl Iterator<Item = Problem> {
 
 #[cfg(test)]
 mod tests {
-    use headwater_model::{Epoch, limits};
+    use headwater_model::{Epoch, ReplicaSetId, limits};
 
     use super::*;
+    use crate::Level;
     use crate::apply::apply;
     use crate::command::{Command, HistoryCommand};
     use DisagreementKind::{StoreAhead, StoreBehind};
@@ -169,6 +170,35 @@ mod tests {
         assert_eq!(judged(&earlier, &[first, second]), Some(StoreAhead));
         let own = [write(&mut earlier, 20), write(&mut earlier, 21)];
         assert_eq!(judged(&earlier, &[first, second, own[0], own[1]]), Some(StoreAhead));
+    }
+
+    #[test]
+    fn an_accepted_copy_has_a_problem_until_it_is_checked() {
+        let set: ReplicaSetId = "shop/rs0".parse().unwrap();
+        let problem_after_accept = |level, snapshots| {
+            let mut state = State {
+                level,
+                ..State::default()
+            };
+            let copy = state.copies.entry("vault".to_owned()).or_default();
+            copy.sets.get_or_default(&set).snapshots = snapshots;
+
+            let accept = HistoryCommand::Accept {
+                last_marker: 50,
+                last_epoch: Epoch(9),
+            };
+            let command = Command::History(StoreName::Copy("vault".to_owned()), accept);
+            assert!(!apply(&mut state, &command).is_refused());
+            state.copies["vault"].sets[&set].problem(i64::MAX, 0)
+        };
+
+        assert!(problem_after_accept(Level::OWN, 1).is_some_and(|problem| problem.contains("not checked")));
+        assert_eq!(problem_after_accept(Level::OWN, 0), None, "it offers nothing");
+        assert_eq!(
+            problem_after_accept(Level(5), 1),
+            None,
+            "older daemons must reach the same state"
+        );
     }
 
     #[test]

@@ -20,11 +20,13 @@ fn lasting_reason(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64
 }
 
 impl Reach {
-    /// Its damage, or a failure that has lasted `patience_ms`.
+    /// Its damage, a failure that has lasted `patience_ms`, or the check that it awaits.
     pub(crate) fn problem(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
+        let unchecked = || "the copy was reclaimed, and is not checked for missing backups yet".to_owned();
         self.damage
             .clone()
             .or_else(|| lasting_reason(&self.problem, patience_ms, now_ms))
+            .or_else(|| self.awaits_check().then(unchecked))
     }
 }
 

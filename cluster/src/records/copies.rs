@@ -66,4 +66,15 @@ pub struct Reach {
     /// When all dead blocks were last removed. Since level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sweep: Option<Sweep>,
+    /// Whether the copy was reclaimed after its last maintenance. A write that was under way when it was set back may refer to
+    /// objects that are gone. Since level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
+}
+
+impl Reach {
+    /// Whether it offers backups that no maintenance has checked since the copy was reclaimed.
+    pub fn awaits_check(&self) -> bool {
+        self.is_unchecked && self.snapshots > 0
+    }
 }

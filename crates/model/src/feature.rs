@@ -170,6 +170,7 @@ features! {
         Sweeps: "The control state records when the packs of each store were last rewritten for their dead blocks.",
         OverlappingUploads: "Agents upload several slices of one part at once.",
         RepairsByReach: "The snapshot of a repair stays while the stored oplog leads to it from an earlier snapshot.",
+        ReclaimedCopyChecks: "A second copy that was reclaimed shows a problem until it is checked.",
     }
 }
 

@@ -77,7 +77,7 @@ impl Upkeep<'_> {
     pub fn due_ms(&self, now_ms: i64) -> Option<i64> {
         let rest_ms = if self.has_changed { self.rest_ms } else { DAY_MS };
         let scheduled_ms = match self.reach.maintained_ms {
-            _ if self.has_failed => Some(ALWAYS),
+            _ if self.has_failed || self.reach.awaits_check() => Some(ALWAYS),
             _ if self.reach.snapshots == 0 => None,
             Some(last_ms) if (now_ms - last_ms).abs() < rest_ms => None,
             Some(last_ms) => Some(last_ms + rest_ms),
@@ -120,6 +120,24 @@ mod tests {
         assert_eq!(due(1, Some(0), false, Some(5), 9), Some(5));
         assert_eq!(due(1, Some(0), true, Some(2 * HOUR_MS), DAY_MS), Some(HOUR_MS));
         assert!(due(1, Some(DAY_MS), false, None, 0).is_some(), "the clock was set back");
+    }
+
+    #[test]
+    fn maintenance_of_a_reclaimed_copy_is_due_at_once() {
+        let reach = Reach {
+            snapshots: 1,
+            maintained_ms: Some(0),
+            is_unchecked: true,
+            ..Reach::default()
+        };
+        let upkeep = Upkeep {
+            reach: &reach,
+            has_changed: false,
+            has_failed: false,
+            rest_ms: HOUR_MS,
+            asked_ms: None,
+        };
+        assert_eq!(upkeep.due_ms(1), Some(ALWAYS));
     }
 
     #[test]

@@ -15,7 +15,8 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use headwater_cluster::copies::{CopyCommand, Reach};
-use headwater_cluster::{Command, expiry_time};
+use headwater_cluster::persistent_map::PersistentMap;
+use headwater_cluster::{Command, State, expiry_time};
 use headwater_daemon_context::context::NodeContext;
 use headwater_daemon_context::copies::CopyTarget;
 use headwater_daemon_context::encryption::Location;
@@ -106,6 +107,11 @@ pub struct Writer {
     audit_log: CopiedLog,
 }
 
+/// What the control state says of each replica set in a copy.
+fn recorded_reaches(state: &State, copy: &str) -> PersistentMap<ReplicaSetId, Reach> {
+    state.copies.get(copy).map(|copy| copy.sets.clone()).unwrap_or_default()
+}
+
 /// Takes an epoch that nobody has had. Only the leader gets one.
 async fn take_epoch(ctx: &NodeContext) -> Result<Epoch, StoreError> {
     loop {
@@ -128,13 +134,11 @@ impl Writer {
             health: health.clone(),
         });
 
-        let known = state
-            .copies
-            .get(&target.name)
-            .map(|copy| copy.sets.clone())
-            .unwrap_or_default();
-        let has_had_snapshots = known.values().any(|reach| reach.snapshots > 0);
+        let recorded = recorded_reaches(&state, &target.name);
+        let has_had_snapshots = recorded.values().any(|reach| reach.snapshots > 0);
         let marking = claim(ctx, target, has_had_snapshots).await?;
+        // The claim changes these records if the copy was reclaimed.
+        let known = recorded_reaches(&ctx.control.state(), &target.name);
 
         let progress = |(set, reach): (&ReplicaSetId, &Reach)| {
             (
@@ -437,11 +441,7 @@ impl Writer {
 
         let state = self.ctx.control.state();
         let copy = &self.target.name;
-        let known = state
-            .copies
-            .get(copy)
-            .map(|known| known.sets.clone())
-            .unwrap_or_default();
+        let known = recorded_reaches(&state, copy);
         // A reach of `None` removes the record of a replica set that neither store has any more.
         let mut changed: Vec<_> = known
             .keys()
@@ -604,6 +604,7 @@ impl Writer {
                 let progress = self.progress(set);
                 progress.maintenance = LastTurn::ended(now_ms, None);
                 progress.reach.maintained_ms = Some(now_ms);
+                progress.reach.is_unchecked = false;
                 progress.reach.damage = done.damage.into_iter().next_back();
                 // An unfinished sweep goes on after the short rest.
                 progress.has_changed = done.sweep.as_ref().is_some_and(|sweep| sweep.last_pack.is_some());

@@ -44,7 +44,9 @@ impl Reclaim {
         let done: Reclaimed = client.post("/api/v1/store/reclaim", &request).await?;
         format.print(&done, |done| match (done.changed, &request.copy) {
             (false, _) => "That store shares its history with the control state, so nothing was changed.".to_owned(),
-            (true, Some(name)) => format!("This cluster writes copy {name} again.\nnext: headwater status"),
+            (true, Some(name)) => format!(
+                "This cluster writes copy {name} again, and checks it for missing backups.\nnext: headwater status"
+            ),
             (true, None) => {
                 "The cluster continues with this store, and checks it for missing backups. The oplog of a second copy \
                  continues with the next snapshot.\nnext: headwater status"
