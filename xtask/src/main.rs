@@ -13,6 +13,7 @@ mod lint;
 mod matrix;
 mod named;
 mod package;
+mod rare_yields;
 mod release;
 mod repository;
 mod test;

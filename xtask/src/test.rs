@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use xtask::{mongod, tools};
 
 use crate::chores::{Step, cargo, plugin, side_by_side, workspace};
-use crate::demo;
+use crate::{demo, rare_yields};
 
 /// The tests that read the driver specifications, which are not part of this project.
 const OF_SPECIFICATIONS: &str = "test(/(^|::)specification::/)";
@@ -138,5 +138,6 @@ pub fn nextest<'a>(arguments: &[&'a str]) -> Result<Step<'a>> {
     // which takes only the time that the others leave.
     let threads = std::thread::available_parallelism()?.get() + 4;
     let step = plugin("nextest", &[&["run", "--workspace"], arguments].concat())?;
-    Ok(step.with("NEXTEST_TEST_THREADS", threads.to_string()))
+    let step = step.with("NEXTEST_TEST_THREADS", threads.to_string());
+    Ok(step.with("HEADWATER_MONGOD_PRELOAD", rare_yields::library()?))
 }

@@ -137,8 +137,11 @@ impl Mongod {
         for (name, value) in &self.spec.parameters {
             command.args(["--setParameter", &format!("{name}={value}")]);
         }
-        if let Some(library) = &self.spec.preload {
-            command.env("LD_PRELOAD", library);
+        // `cargo xtask test` names a library for all servers: see `xtask/src/rare_yields.rs`.
+        let for_all = std::env::var_os("HEADWATER_MONGOD_PRELOAD").map(PathBuf::from);
+        let libraries = Vec::from_iter(for_all.iter().chain(&self.spec.preload));
+        if !libraries.is_empty() {
+            command.env("LD_PRELOAD", std::env::join_paths(libraries)?);
         }
         command
             .args(&self.spec.arguments)
