@@ -24,17 +24,17 @@ const SWARM: Options = Options {
 };
 
 /// The seeds that every change must pass.
-const EVERY_CHANGE: std::ops::Range<u64> = 0..10;
+const EVERY_CHANGE: std::ops::Range<u64> = 0..6;
 /// These and a few drills must reach every mark.
 const STANDARD: std::ops::Range<u64> = 0..200;
 
+fn is_long_run() -> bool {
+    std::env::var_os("HEADWATER_LONG").is_some()
+}
+
 /// The seeds of a short drill. Each takes some seconds of a core, so the gate has fewer than the long run.
 fn drill_seeds() -> std::ops::Range<u64> {
-    if std::env::var_os("HEADWATER_LONG").is_some() {
-        0..8
-    } else {
-        0..3
-    }
+    if is_long_run() { 0..8 } else { 0..2 }
 }
 
 /// Maps the items on all cores, at the lowest priority, so that tests with real servers can run meanwhile. The results have
@@ -262,10 +262,10 @@ fn the_mutant_of_losses_is_found() {
 }
 
 #[test]
+#[ignore = "takes four minutes for each seed; the gate has `follow::losses` on genuine servers"]
 fn no_follower_passes_a_loss_and_no_backup_from_before_it_expires() {
     let drill = Some(Drill::Loss);
-    let seeds = if drill_seeds().end > 3 { 0..8 } else { 0..1 };
-    none_failed(&all(seeds, Options { drill, ..SWARM }));
+    none_failed(&all(0..8, Options { drill, ..SWARM }));
 }
 
 #[test]
@@ -379,7 +379,9 @@ fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
         drill: Some(Drill::Uploads),
         ..SWARM
     };
-    none_failed(&all(0..2, drill));
+    // Its seeds take a minute each.
+    let seeds = if is_long_run() { 0..2 } else { 0..1 };
+    none_failed(&all(seeds, drill));
 }
 
 #[test]

@@ -134,9 +134,9 @@ fn install(tiers: &[Tier]) -> Result<()> {
 
 /// The step that runs tests of the workspace.
 pub fn nextest<'a>(arguments: &[&'a str]) -> Result<Step<'a>> {
-    // Many tests wait for servers, so it takes more tests than cores to keep the cores busy. One more is the simulation's,
+    // Many tests wait for servers, so it takes more tests than cores to keep the cores busy. Two more are the simulation's,
     // which takes only the time that the others leave.
-    let threads = std::thread::available_parallelism()?.get() + 4;
+    let threads = std::thread::available_parallelism()?.get() + 5;
     let step = plugin("nextest", &[&["run", "--workspace"], arguments].concat())?;
     let step = step.with("NEXTEST_TEST_THREADS", threads.to_string());
     Ok(step.with("HEADWATER_MONGOD_PRELOAD", rare_yields::library()?))
