@@ -41,6 +41,7 @@ mod stream;
 pub mod tail;
 pub mod throttle;
 mod trial;
+mod turns;
 
 pub use orders::{AgentError, Connections, run, run_with};
 pub use settings::AgentSettings;

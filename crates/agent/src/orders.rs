@@ -32,6 +32,7 @@ use crate::service_client::{HttpTransport, InvalidService, Service};
 use crate::settings::AgentSettings;
 use crate::source::Connect;
 use crate::source::driver::Driver;
+use crate::turns::Turns;
 use crate::{capacity, stream, trial};
 
 /// A daemon registers the keys in its files a moment after it begins to answer. This is shorter than `minReadySeconds` of the
@@ -370,7 +371,12 @@ async fn follow_orders(
         reports: reports.clone(),
         budget: Arc::new(Budget::new(settings, host.parallelism())),
     };
-    let start = |order, end| host.spawn_watched(repeats::share(stream::run(shared.clone(), order, end)));
+    let turns = Turns::default();
+    let start = |order: StreamOrder, end| {
+        let key = order.key();
+        let stream = turns.in_turn(key, stream::run(shared.clone(), order, end));
+        host.spawn_watched(repeats::share(stream))
+    };
 
     let start_probe = |order: StreamOrder| {
         let watch = reports.watch_of(&order);

@@ -10,6 +10,7 @@ use headwater_tests::verification::{position, set_of, until_complete, until_stor
 use headwater_tests::{Headwater, ReplicaSet, TestEnvironment, until};
 use tokio::time::timeout;
 
+use crate::setup::held_fsync::HeldFsync;
 use crate::setup::shop::{self, ask, held, is_restored, protect, text, until_catalogued};
 
 /// Inserts an order, and returns a position after it.
@@ -95,8 +96,11 @@ async fn is_stored(headwater: &Headwater, at: Ts) -> Result<bool> {
 async fn a_stream_that_ends_in_order_first_sends_the_entries_that_it_holds() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = shop::source(&env).await?;
-    let mut headwater = holding(&env)?;
+    // The last entries of a stream are then still being stored when its successor could open.
+    let disk = HeldFsync::new(&env)?;
+    let mut headwater = disk.slow_down(holding(&env)?, "/oplog/", Duration::from_secs(1))?;
     protect(&mut headwater, &source, &[]).await?;
+    disk.hold()?;
     let mut lost = Vec::new();
 
     let at = write_and_let_read(&headwater, "agent", &source).await?;
