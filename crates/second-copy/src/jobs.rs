@@ -10,7 +10,7 @@ use headwater_daemon_context::encryption::{Location, Purpose};
 use headwater_daemon_context::read_damage::suspect;
 use headwater_head::HeadError;
 use headwater_model::erasure::Sweep;
-use headwater_model::{Epoch, Feature, ReplicaSetId};
+use headwater_model::{Epoch, Feature, Incarnation, ReplicaSetId};
 use headwater_store::fence::Fence;
 use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
@@ -107,6 +107,13 @@ impl Job {
         Ok(group)
     }
 
+    /// The incarnation that the first store has now, unless the replica set has left it.
+    fn present_incarnation(&self, set: &ReplicaSetId) -> Option<Incarnation> {
+        let state = self.ctx.control.state();
+        let named = state.set_stored_as(set)?;
+        state.replica_sets.get(&named).map(|record| record.incarnation)
+    }
+
     /// Trims, scrubs and grooms a replica set. The scrub reads the shares of the days since its last maintenance, or what a check
     /// asks for. Known damage is looked for in all of the oplog, so that it stays known.
     pub async fn maintain(
@@ -148,7 +155,10 @@ impl Job {
                 pair.copy.blocks().save_listing(&done.condemned).await?;
             }
 
-            let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
+            // A copy that was set back can have oplog of an incarnation whose snapshots it has yet to get again.
+            let present = self.present_incarnation(&set).filter(|_| reach.is_unchecked);
+            let incarnations = images.iter().map(|image| image.incarnation).chain(present);
+            let newest = incarnations.max().unwrap_or_default();
             let share = if reach.damage.is_some() { Share::all() } else { share };
             let oplogs = Oplogs::open(&pair.copy, state, newest).await?;
             oplogs.scrub(&pair.first, &share, &mut done).await?;
