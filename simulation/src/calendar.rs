@@ -421,9 +421,9 @@ impl Calendar<'_> {
     async fn save_copy(&self) -> copy::Saved {
         let promised = self.promises.snapshots.keys().next_back();
         for _ in 0..300 {
-            let (shown, objects) = copy::save(self.world, self.copy).await;
+            let shown = copy::shown(self.world).await;
             if shown.iter().all(|set| set.last_snapshot.as_ref() >= promised) {
-                return (shown, objects);
+                break;
             }
             sleep(Duration::from_secs(1)).await;
         }
