@@ -1,5 +1,5 @@
 //! What the xtask commands share with the tests: the installation of genuine servers and tools, `headwater` binaries of older
-//! commits, and the generated files for monitoring.
+//! commits, libraries to preload, and the generated files for monitoring.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
 
@@ -9,4 +9,5 @@ pub mod cache;
 mod conda;
 pub mod mongod;
 pub mod monitoring;
+pub mod preload;
 pub mod tools;

@@ -6,19 +6,18 @@
 
 use std::fs;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use xtask::preload;
 
-use crate::chores::{program, target, workspace};
+use crate::chores::{target, workspace};
 
 /// Compiles the library, and returns its path.
 pub fn library() -> Result<String> {
-    let code = workspace().join("xtask/src/rare_yields.c").display().to_string();
-    let library = target().join("rare_yields.so").display().to_string();
+    let library = target().join("rare_yields.so");
 
     // The servers of another run may have the library mapped, so it is replaced as a whole.
-    let new = format!("{library}.{}", std::process::id());
-    let compiled = program("cc", &["-O2", "-shared", "-fPIC", &code, "-o", &new]).run();
-    compiled.context("the tests need a C compiler as `cc` on the PATH")?;
+    let new = library.with_added_extension(std::process::id().to_string());
+    preload::compile(&workspace().join("xtask/src/rare_yields.c"), &[], &new)?;
     fs::rename(&new, &library)?;
-    Ok(library)
+    Ok(library.display().to_string())
 }

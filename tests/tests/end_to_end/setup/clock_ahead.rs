@@ -1,8 +1,6 @@
 //! A clock that is ahead, for one process.
 
-use std::process::Command;
-
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use headwater_tests::TestEnvironment;
 
 use super::shop::text;
@@ -11,10 +9,6 @@ use super::shop::text;
 pub fn library(env: &TestEnvironment, seconds: u32) -> Result<String> {
     let library = env.new_folder("clock")?.join("clock_ahead.so");
     let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/setup/clock_ahead.c");
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", &format!("-DAHEAD={seconds}"), code, "-o"])
-        .arg(&library)
-        .status()?;
-    ensure!(compiled.success());
+    xtask::preload::compile(code.as_ref(), &[&format!("AHEAD={seconds}")], &library)?;
     Ok(text(&library)?.to_owned())
 }

@@ -1,10 +1,9 @@
 //! Keeps work from ending before a test has interrupted it, by holding the fsync of its result. Or makes a disk slow.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use headwater_tests::{Headwater, TestEnvironment};
 
 use super::shop::text;
@@ -20,10 +19,7 @@ impl HeldFsync {
     pub fn new(env: &TestEnvironment) -> Result<HeldFsync> {
         let library = env.path().join("held_fsync.so");
         let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/setup/held_fsync.c");
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", code, "-o", text(&library)?])
-            .status()?;
-        ensure!(compiled.success(), "cannot compile {code}");
+        xtask::preload::compile(code.as_ref(), &[], &library)?;
 
         let switch = env.path().join("hold-fsync");
         Ok(HeldFsync { library, switch })

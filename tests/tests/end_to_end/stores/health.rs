@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -84,12 +83,7 @@ async fn fsync_fails(part: &str, leaves_object: bool) -> Result<()> {
     env.expect_error("fsync");
     let (library, trigger) = (env.path().join("failing_fsync.so"), env.path().join("fail"));
     let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/stores/failing_fsync.c");
-    ensure!(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", code, "-o", text(&library)?])
-            .status()?
-            .success()
-    );
+    xtask::preload::compile(code.as_ref(), &[], &library)?;
     let source = shop::source(&env).await?;
     let headwater = env.headwater()?.with_env("LD_PRELOAD", text(&library)?);
     let mut headwater = headwater

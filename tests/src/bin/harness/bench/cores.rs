@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use headwater_model::Ts;
 use headwater_tests::corpus::Shape;
 use headwater_tests::opened::output_of;
@@ -51,7 +51,7 @@ pub async fn measure(scale: f64) -> Result<()> {
 }
 
 async fn measure_source(env: &TestEnvironment, source: &ReplicaSet) -> Result<()> {
-    let emulator = compile_emulator(env).await?;
+    let emulator = compile_emulator(env)?;
     source.mark("filled").await?;
     let content = content_of_source(source).await?;
 
@@ -89,15 +89,11 @@ async fn measure_source(env: &TestEnvironment, source: &ReplicaSet) -> Result<()
     Ok(())
 }
 
-async fn compile_emulator(env: &TestEnvironment) -> Result<PathBuf> {
+fn compile_emulator(env: &TestEnvironment) -> Result<PathBuf> {
     let code = env.path().join("many_cores.c");
     let library = code.with_extension("so");
     std::fs::write(&code, include_str!("many_cores.c"))?;
-
-    let mut compiler = Command::new("cc");
-    compiler.arg(&code).arg("-o").arg(&library);
-    let compiled = output_of(compiler, &["-O2", "-shared", "-fPIC", &format!("-DCORES={CORES}")]).await;
-    compiled.context("the benchmark needs cc on the PATH")?;
+    xtask::preload::compile(&code, &[&format!("CORES={CORES}")], &library)?;
     Ok(library)
 }
 
