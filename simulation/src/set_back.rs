@@ -142,8 +142,8 @@ async fn reclaim(world: &World, copy: Option<String>) -> Result<(), Violation> {
     done.map(drop).ok_or_else(|| failed("the store is not reclaimed"))
 }
 
-/// Reclaims the copy, which must have all that it offers as soon as it shows no problem.
-async fn reclaim_copy(world: &World, copy: &Store) -> Result<(), Violation> {
+/// Reclaims the copy, which must have all that it offers as soon as it shows no problem, and again as soon as it reaches `at`.
+async fn reclaim_copy(world: &World, copy: &Store, at: Ts) -> Result<(), Violation> {
     reclaim(world, Some("vault".to_owned())).await?;
 
     let has_no_problem = |status: &Status| {
@@ -151,7 +151,12 @@ async fn reclaim_copy(world: &World, copy: &Store) -> Result<(), Violation> {
         status.copies.iter().all(|copy| copy.problem.is_none()) && sets.all(|set| set.problem.is_none())
     };
     until(world, "that the copy has no problem", has_no_problem).await?;
-    copy::judge(world, copy::save(world, copy).await).await.map(drop)
+    let first = copy::save(world, copy).await;
+    until_copied(world, at).await?;
+    let current = copy::save(world, copy).await;
+
+    copy::judge(world, first).await?;
+    copy::judge(world, current).await.map(drop)
 }
 
 /// The earlier objects of a store, and the newest manifest of its oplog from a later state.
@@ -230,6 +235,14 @@ async fn work(world: &World) -> Result<SnapshotId, Violation> {
     Err(failed("no snapshot can be taken"))
 }
 
+/// Begins a new incarnation, and lets its initial sync end.
+async fn resync(world: &World) -> Result<(), Violation> {
+    let name = deployment().ok_or_else(|| failed("there is no deployment"))?;
+    user_actions::ask(world, 0, UserRequest::Resync(name)).await;
+    sleep(SETTLES).await;
+    until(world, "that the resync has ended", is_protected).await
+}
+
 /// Requires that a recovery from a store has these snapshots and loses nothing, and that its restores equal the source.
 async fn has_snapshots(world: &World, store: &Store, wanted: &[SnapshotId]) -> Result<(), Violation> {
     let saved = (Vec::new(), MemoryObjects::holding(store.bare().contents()));
@@ -285,6 +298,10 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let before = [work(world).await?];
     until_copied(world, newest(&source)).await?;
     let earlier = Volumes::of(world);
+    if fault == Fault::CopyInUse && parts.draw.seed % 2 == 1 {
+        // The lost segments are then of an incarnation of which the copy has no snapshot.
+        resync(world).await?;
+    }
     let all = [before[0].clone(), work(world).await?];
     until_copied(world, newest(&source)).await?;
     let copied = copy.bare().contents();
@@ -355,7 +372,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
 
     if is_disputed {
         if matches!(fault, Fault::Copy | Fault::CopyInUse) {
-            reclaim_copy(world, copy).await?;
+            reclaim_copy(world, copy, now).await?;
         } else {
             reclaim(world, None).await?;
         }
