@@ -26,7 +26,7 @@ jobs:
         with:
           packages: python3-pip zstd
           cache: "true"
-      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --tier matrix --no-run
+      - run: RUSTC_WRAPPER="$PWD/.ci/optimise" cargo xtask test --tier matrix --no-run
       # An artifact would lose the times and modes of single files.
       - run: tar --create --zstd --format=posix --file /tmp/build.tar.zst target
       - uses: actions/upload-artifact@v4
@@ -89,7 +89,7 @@ jobs:
       - run: |
           tar --extract --file /tmp/build.tar.zst && rm /tmp/build.tar.zst
           find . \( -name target -o -name .git \) -prune -o -exec touch --no-dereference --date=@0 {} +
-      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --matrix ${{ matrix.part }}
+      - run: RUSTC_WRAPPER="$PWD/.ci/optimise" cargo xtask test --matrix ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -131,7 +131,8 @@ fn build(sources: &Path, target: &Path, profile: &str) -> Result<()> {
         .args(["build", "--locked", "--package", "headwater", "--bin", "headwater"])
         .args(["--profile", profile, "--target-dir"])
         .arg(target)
-        // The gate's lints are for today's code.
+        // The gate's wrappers are for today's code.
+        .env_remove("RUSTC_WRAPPER")
         .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .current_dir(sources);
     for (name, _) in std::env::vars_os() {
