@@ -155,10 +155,14 @@ impl Job {
                 pair.copy.blocks().save_listing(&done.condemned).await?;
             }
 
+            let mut newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
             // A copy that was set back can have oplog of an incarnation whose snapshots it has yet to get again.
-            let present = self.present_incarnation(&set).filter(|_| reach.is_unchecked);
-            let incarnations = images.iter().map(|image| image.incarnation).chain(present);
-            let newest = incarnations.max().unwrap_or_default();
+            if reach.is_unchecked
+                && let Some(present) = self.present_incarnation(&set)
+            {
+                newest = newest.max(present);
+            }
+
             let share = if reach.damage.is_some() { Share::all() } else { share };
             let oplogs = Oplogs::open(&pair.copy, state, newest).await?;
             oplogs.scrub(&pair.first, &share, &mut done).await?;
