@@ -24,17 +24,17 @@ const SWARM: Options = Options {
 };
 
 /// The seeds that every change must pass.
-const EVERY_CHANGE: std::ops::Range<u64> = 0..6;
+const EVERY_CHANGE: std::ops::Range<u64> = 0..10;
 /// These and a few drills must reach every mark.
 const STANDARD: std::ops::Range<u64> = 0..200;
 
-fn is_long_run() -> bool {
-    std::env::var_os("HEADWATER_LONG").is_some()
-}
-
 /// The seeds of a short drill. Each takes some seconds of a core, so the gate has fewer than the long run.
 fn drill_seeds() -> std::ops::Range<u64> {
-    if is_long_run() { 0..8 } else { 0..2 }
+    if std::env::var_os("HEADWATER_LONG").is_some() {
+        0..8
+    } else {
+        0..3
+    }
 }
 
 /// Maps the items on all cores, at the lowest priority, so that tests with real servers can run meanwhile. The results have
@@ -262,10 +262,10 @@ fn the_mutant_of_losses_is_found() {
 }
 
 #[test]
-#[ignore = "takes four minutes for each seed; the gate has `follow::losses` on genuine servers"]
 fn no_follower_passes_a_loss_and_no_backup_from_before_it_expires() {
     let drill = Some(Drill::Loss);
-    none_failed(&all(0..8, Options { drill, ..SWARM }));
+    let seeds = if drill_seeds().end > 3 { 0..8 } else { 0..1 };
+    none_failed(&all(seeds, Options { drill, ..SWARM }));
 }
 
 #[test]
@@ -379,9 +379,7 @@ fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
         drill: Some(Drill::Uploads),
         ..SWARM
     };
-    // Its seeds take a minute each.
-    let seeds = if is_long_run() { 0..2 } else { 0..1 };
-    none_failed(&all(seeds, drill));
+    none_failed(&all(0..2, drill));
 }
 
 #[test]

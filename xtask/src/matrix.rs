@@ -26,7 +26,7 @@ enum Work {
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
 const PARTS: [(&str, Work); 22] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
-    ("simulation", Work::Ignored(SIMULATIONS)),
+    ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds-1", Work::Other(fresh_seeds)),
     ("fresh-seeds-2", Work::Other(fresh_seeds)),
     ("fresh-seeds-3", Work::Other(fresh_seeds)),
@@ -45,15 +45,12 @@ const PARTS: [(&str, Work); 22] = [
     ("reading", Work::Ignored("test(/^(dbpath|query_language|reading)::/)")),
     ("failover", Work::Ignored("test(/^(backup|failover|recovery)::/)")),
     ("restore", Work::Ignored("test(/^restore::/)")),
-    ("follow", Work::Ignored("test(/^(follow::|no_follower_)/)")),
+    ("follow", Work::Ignored("test(/^follow::/)")),
     ("stores", Work::Ignored("test(/^(integrity|protection|stores)::/)")),
     ("production", Work::Ignored("test(/^production::/)")),
     ("other", Work::Ignored("all()")),
     ("large", Work::Other(large)),
 ];
-
-/// The tests of the simulation, but for the drill of followers. That one is in the part `follow`, which has the time for it.
-const SIMULATIONS: &str = "package(simulation) & !test(/^no_follower_/)";
 
 /// The tests that need a build of the last release.
 const UPGRADES: &str = "test(/^releases::upgrade::/)";

@@ -56,7 +56,6 @@ async fn back_up(trio: &mut ThreeDaemons, uri: &str, agents: usize) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes; the simulation has this among its lasting faults"]
 async fn a_daemon_that_loses_its_gateway_gives_up_its_replica_set_and_the_lead() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (source, bucket, services) = tokio::try_join!(quiet_source(&env), S3::start(), Services::start())?;

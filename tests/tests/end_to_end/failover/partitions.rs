@@ -12,7 +12,6 @@ use super::{protected, quiet_source};
 /// A daemon that does not reach the others, or is not reached, must not block the cluster. Meanwhile a snapshot is taken, and
 /// writes are applied, whichever daemon received them.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes; the gate isolates an owner in `failover::phases`"]
 async fn an_owner_or_leader_that_is_isolated_in_either_direction_blocks_nothing() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = quiet_source(&env).await?;

@@ -101,7 +101,6 @@ async fn require_ok(stream: &mut TcpStream) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps a core busy, and guards no data"]
 async fn a_caller_uses_up_only_its_own_share() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let site = Site::start(&env).await?;

@@ -95,7 +95,6 @@ impl Pods {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute; the gate replaces a daemon that lost its disk"]
 async fn a_rolling_update_and_a_lost_volume_keep_the_backup_running() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let daemons = Pods::read(&env, "daemons.yaml")?;

@@ -15,7 +15,6 @@ const STREAMS: usize = 16;
 const STOPS: usize = 30;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps a core busy, and guards no data"]
 async fn a_busy_agent_stops_without_a_panic_in_its_log() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
