@@ -48,6 +48,9 @@ jobs:
           - fresh-seeds-1
           - fresh-seeds-2
           - fresh-seeds-3
+          - fresh-seeds-4
+          - fresh-seeds-5
+          - fresh-seeds-6
           - fresh-cases
           - upgrade
           - older-upgrades

@@ -11,8 +11,8 @@ use crate::chores::{build, built};
 use crate::lint::Check;
 use crate::test::{Tier, nextest, prepare};
 
-/// The fresh seeds of each of three parts. At the last measured rate of one failure in 3400 seeds, most nights would find such a bug.
-const FRESH_SEEDS: &str = "1000";
+/// The fresh seeds of each of six parts. At the last measured rate of one failure in 3400 seeds, most nights would find such a bug.
+const FRESH_SEEDS: &str = "500";
 
 /// What a part runs.
 #[derive(Clone, Copy)]
@@ -24,12 +24,15 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 22] = [
+const PARTS: [(&str, Work); 25] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds-1", Work::Other(fresh_seeds)),
     ("fresh-seeds-2", Work::Other(fresh_seeds)),
     ("fresh-seeds-3", Work::Other(fresh_seeds)),
+    ("fresh-seeds-4", Work::Other(fresh_seeds)),
+    ("fresh-seeds-5", Work::Other(fresh_seeds)),
+    ("fresh-seeds-6", Work::Other(fresh_seeds)),
     ("fresh-cases", Work::Other(fresh_cases)),
     ("upgrade", Work::Ignored(UPGRADES)),
     ("older-upgrades", Work::Other(older_upgrades)),
