@@ -81,6 +81,12 @@ impl Case {
         member.start_again().await?;
         wait_for_role(member, Role::Primary).await?;
         let client = Client::with_uri_str(login(member, "admin", "root")).await?;
+        // With access control, a reply has no position until the server has loaded the keys that sign its time.
+        until("the server to tell its time", || async {
+            let reply = run(&client, "admin", doc! { "ping": 1 }).await?;
+            Ok(reply.contains_key("operationTime").then_some(()))
+        })
+        .await?;
         Ok((target, client))
     }
 
