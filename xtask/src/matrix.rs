@@ -118,8 +118,8 @@ fn filter(own: &str, earlier: &[(&str, Work)]) -> String {
 }
 
 fn fresh_seeds() -> Result<()> {
-    build("release", &["simulation"]).run()?;
-    built("release", "simulation", &["--fresh", FRESH_SEEDS]).run()
+    build("dev", &["simulation"]).run()?;
+    built("dev", "simulation", &["--fresh", FRESH_SEEDS]).run()
 }
 
 /// The tests of the crates without the gate's seed, so that the property tests among them draw new cases.
