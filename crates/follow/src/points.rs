@@ -138,6 +138,10 @@ impl Points<'_> {
                 return Ok((until, members));
             }
             if until <= from.position.ts {
+                // Waiting would never end, so the goal is opened from its own images.
+                if self.has_lost_outcome(&members) {
+                    return Ok((goal, Members::new()));
+                }
                 return Err(FollowError::NotYet(format!(
                     "the backup does not have the outcome of a transaction over several shards yet; the last \
                      point in time before it is {}",
@@ -145,6 +149,15 @@ impl Points<'_> {
                 )));
             }
         }
+    }
+
+    /// Whether a member has an undecided transaction in an incarnation that has ended, whose oplog will never get the outcome.
+    fn has_lost_outcome(&self, members: &Members) -> bool {
+        let state = self.subject.anchor().ctx.control.state();
+        members.iter().any(|(id, member)| {
+            let present = state.replica_sets.get(id).map(|record| record.incarnation);
+            member.data.undecided().is_some() && present > Some(member.lineage.incarnation)
+        })
     }
 
     /// Opens the point at `ts`. A `recorded` position of the mark fixes the incarnations. Members in `ready` are reused if
