@@ -5,6 +5,9 @@
 //!
 //! For example, a rename runs from 10 to 14, and the backup of one shard begins at 12. Then 12 and 13 are hidden, and the
 //! timeline *resumes* at 14.
+//!
+//! The old and the new range of a member meet if it is idle during a resync, and an operation then ends only in the new one. So
+//! each begin hides no more than the ranges that contain it, and the begin of the new range hides the rest.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +33,7 @@ const OPERATION_SHOWS_WITHIN_S: u32 = 90;
 /// Removes the instants that the header describes from the ranges of a `whole` cluster. `members` has each restorable range of
 /// each member, with that member's backup.
 pub async fn remove_unresolvable(
-    mut whole: Vec<Range>,
+    whole: Vec<Range>,
     config: &ReplicaSetContext,
     members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
 ) -> Result<Vec<Range>, RequestError> {
@@ -42,6 +45,7 @@ pub async fn remove_unresolvable(
         .filter_map(|snapshot| snapshot.checkpoint)
         .collect();
 
+    let mut offered = whole.clone();
     let begins: BTreeSet<Ts> = members.iter().map(|(member, _)| member.range.from.into()).collect();
     for begin in begins.difference(&clean_checkpoints).copied() {
         let contains_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
@@ -72,15 +76,15 @@ pub async fn remove_unresolvable(
             };
             let outside = [
                 range(Ts::ZERO, Ts(begin.0.saturating_sub(1))),
-                range(resumes.min(Ts(until.0 + 1)), Ts::MAX),
+                range(resumes, Ts::MAX),
             ];
-            whole = intersect(&whole, &outside);
+            offered = intersect(&offered, &outside);
         }
     }
-    Ok(whole)
+    Ok(offered)
 }
 
-/// When the operations that are in progress at `begin` have ended on all members, and whether that result may be cached.
+/// The first instant that the operations in progress at `begin` do not hide, and whether that result may be cached.
 async fn resumption(
     members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
     begin: Ts,
@@ -89,8 +93,9 @@ async fn resumption(
     let mut resumes = begin;
     let mut is_final = until >= horizon(begin);
     for (member, set) in continuing_from(members, begin) {
-        match operations_end(set, begin, until.min(member.range.to.into())).await {
-            Ok(end) => resumes = resumes.max(end),
+        let last = until.min(member.range.to.into());
+        match operations_end(set, begin, last).await {
+            Ok(end) => resumes = resumes.max(end.min(Ts(last.0 + 1))),
             Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
             // Damage or an expired image must not fail the timeline: a restore reports the damage, and the range of an
             // expired image disappears. The result lacks this member, so it is not cached.
@@ -101,9 +106,6 @@ async fn resumption(
 }
 
 /// For each member, the range that contains `begin` and reaches furthest. Pure.
-///
-/// A member that is idle during a resync has two ranges that meet. An operation never ends in the older one, and would hide all
-/// later instants.
 fn continuing_from<'a, 'r, T>(members: &'a [(&'r TimelineRange, T)], begin: Ts) -> Vec<&'a (&'r TimelineRange, T)> {
     let contains_begin = |range: Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
     let mut containing: Vec<_> = members

@@ -216,13 +216,29 @@ async fn a_time_series_has_all_its_buckets_at_every_step_of_its_drop() -> Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timeline_leaves_out_a_rename_that_spans_a_resync() -> Result<()> {
+    rename_across_a_resync(Members::WriteNoops).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeline_goes_on_after_a_rename_that_spans_the_resync_of_an_idle_cluster() -> Result<()> {
+    rename_across_a_resync(Members::StayIdle).await
+}
+
+/// What the members do during a resync.
+#[derive(Clone, Copy, PartialEq)]
+enum Members {
+    /// There may be a gap between the old and the new range of each.
+    WriteNoops,
+    /// Those ranges meet: first on the config servers, and later on the shard that coordinates the rename.
+    StayIdle,
+}
+
+async fn rename_across_a_resync(members: Members) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start_with(
-        &env,
-        2,
-        servers("8.0").parameter("transactionLifetimeLimitSeconds", 600),
-    )
-    .await?;
+    let spec = servers("8.0")
+        .parameter("transactionLifetimeLimitSeconds", 600)
+        .parameter("writePeriodicNoops", members == Members::WriteNoops);
+    let cluster = Cluster::start_with(&env, 2, spec).await?;
     let mut router = cluster.router().await?;
     router.create_database("d", "sh0").await?;
     spread(&mut router, "d.orders").await?;
@@ -239,6 +255,9 @@ async fn the_timeline_leaves_out_a_rename_that_spans_a_resync() -> Result<()> {
             Ok((on_sh1.list_collection_names().await? == ["new"]).then_some(()))
         })
         .await?;
+        if members == Members::StayIdle {
+            stored(&headwater, &mut router).await?;
+        }
         headwater
             .json(&["deployment", "resync", "shop", "--yes", "--wait"])
             .await?;
