@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_cluster::alerts::AlertKind;
-use headwater_model::{BackupState, SnapshotId, Ts};
+use headwater_model::{BackupState, Incarnation, SnapshotId, Ts};
 use headwater_protocol::admin::{Status, Timeline};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::integrity::AlertEvent;
@@ -235,12 +235,17 @@ async fn work(world: &World) -> Result<SnapshotId, Violation> {
     Err(failed("no snapshot can be taken"))
 }
 
-/// Begins a new incarnation, and lets its initial sync end.
+/// Begins the second incarnation, and lets its initial sync end.
 async fn resync(world: &World) -> Result<(), Violation> {
     let name = deployment().ok_or_else(|| failed("there is no deployment"))?;
     user_actions::ask(world, 0, UserRequest::Resync(name)).await;
     sleep(SETTLES).await;
-    until(world, "that the resync has ended", is_protected).await
+
+    let has_ended = |status: &Status| {
+        let is_new = status.replica_sets.iter().any(|set| set.incarnation > Incarnation(1));
+        is_new && is_protected(status)
+    };
+    until(world, "that the resync has ended", has_ended).await
 }
 
 /// Requires that a recovery from a store has these snapshots and loses nothing, and that its restores equal the source.
