@@ -11,12 +11,14 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
+use crate::follow::Standby;
 use crate::oracle::Violation;
 use crate::scenario::Draw;
 use crate::store::Store;
 use crate::store_drill::{self, failed};
+use crate::user::UserRequest;
 use crate::world::World;
-use crate::{copy, drill, time, trace, user_actions};
+use crate::{copy, drill, names, time, trace, user_actions};
 
 /// Longer than either store keeps a snapshot that a user has taken.
 const JUMP_MS: i64 = 100 * 86_400_000;
@@ -38,11 +40,13 @@ pub async fn jump_for_a_while(world: &World, rng: &mut SmallRng) {
     time::jump_all(-world.time_server_error_ms.take());
 }
 
-/// Three daemons with a copy. Users drop nothing, so no hold keeps what the retention would not.
+/// Three daemons with a copy and a target. Users drop nothing, so no hold keeps what the retention would not.
 pub fn adapt(draw: &mut Draw) {
     store_drill::adapt(draw);
     draw.daemons = 3;
     draw.has_copy = true;
+    draw.has_target = true;
+    draw.deletion_delay_s = Some(0);
     draw.workload.ddl = 0;
     draw.workload.rate = 1;
 }
@@ -75,7 +79,37 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let restored = user_actions::restore(world, 0, &set, At::Position(point.into()), true).await;
     restored.ok_or_else(|| failed(format!("{point} was not restored")))?;
 
-    accept_a_jump(world, copy, &taken[0]).await
+    accept_a_jump(world, copy, &taken[0]).await?;
+    follow_while_clocks_are_behind(world).await
+}
+
+/// A follower keeps the point in time of its first load for three days, which a clock that is behind must not use up.
+async fn follow_while_clocks_are_behind(world: &Rc<World>) -> Result<(), Violation> {
+    let standby = Standby::of(world).ok_or_else(|| failed("there is no target"))?;
+    time::jump_all(-JUMP_MS);
+    sleep(SETTLES / 2).await;
+
+    let outage = async {
+        time::jump_all(JUMP_MS);
+        sleep(SETTLES).await;
+        let newest = take_snapshot(world).await?;
+        delete_all_but(world, &newest).await
+    };
+    standby.begin_with(outage).await
+}
+
+async fn delete_all_but(world: &World, kept: &SnapshotId) -> Result<(), Violation> {
+    let name = names::deployment().ok_or_else(|| failed("there is no deployment"))?;
+    let timeline = user_actions::timeline(world, 0).await;
+    let timeline = timeline.ok_or_else(|| failed("the store offers nothing"))?;
+
+    for snapshot in timeline.snapshots.into_iter().filter(|snapshot| snapshot.id != *kept) {
+        world.parts.oracle.may_vanish(&snapshot.id);
+        // The one that the follower uses is rejected.
+        user_actions::ask(world, 0, UserRequest::DeleteSnapshot(name.clone(), snapshot.id)).await;
+    }
+    sleep(SETTLES).await;
+    Ok(())
 }
 
 /// This also shows that nothing but the expiry time has kept the snapshot.

@@ -113,6 +113,17 @@ impl<'a> Standby<'a> {
         join(self.attend(), self.disturb_target()).await;
     }
 
+    /// Orders the follower, and keeps its target down until `outage` has ended. The follower must then catch up by itself.
+    pub async fn begin_with(&self, outage: impl Future<Output = Result<(), Violation>>) -> Result<(), Violation> {
+        let ordered = self.request(0, UserRequest::Follow(self.name.clone())).await;
+        ordered.ok_or_else(|| failed("the follower was rejected"))?;
+
+        self.target.lock().is_down = true;
+        outage.await?;
+        self.target.lock().is_down = false;
+        self.catch_up().await.map(drop)
+    }
+
     async fn catch_up(&self) -> Result<FollowerView, Violation> {
         let present = self.world.parts.oracle.sets().iter().map(newest).max();
         self.until("caught up", |shown| shown.follower.at.map(Ts::from) >= present)

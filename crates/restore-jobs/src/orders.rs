@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use headwater_cluster::command::PinnedImage;
 use headwater_cluster::followers::{FollowCommand, Following};
 use headwater_cluster::retention::check_usable;
-use headwater_cluster::{Command, ControlError, Level, Response, Restore, State};
+use headwater_cluster::{Command, ControlError, Level, Response, Restore, State, expiry_time};
 use headwater_daemon_context::context::NodeContext;
 use headwater_daemon_context::error::not_found;
 use headwater_daemon_context::submit::submit;
@@ -323,7 +323,8 @@ async fn create(
             token,
             set,
             request_json,
-            created_ms,
+            // The first load keeps its images for a period from this date.
+            created_ms: expiry_time::start_of_period_ms(&ctx.control.state(), created_ms),
             uses: uses.clone(),
             following,
         }),
