@@ -73,6 +73,10 @@ pub fn adapt(draw: &mut Draw) {
         Fault::Clone => 1,
         _ => draw.daemons.min(3),
     };
+    if fault_of(draw) == Fault::CopyInUse && draw.seed % 3 == 2 {
+        // The first store then no longer has the segments that the copy loses.
+        (draw.short_window, draw.deletion_delay_s) = (Some(0), Some(0));
+    }
 }
 
 /// The volumes as they were at some moment of the faults, to which an ordinary seed sets one daemon and the copy back.

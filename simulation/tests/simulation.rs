@@ -488,7 +488,8 @@ fn whatever_is_set_back_or_cloned_no_snapshot_is_deleted_and_a_channel_is_told()
 #[ignore = "takes two minutes on every core; the gate sets back one daemon, and all"]
 fn a_store_or_copy_that_is_set_back_and_a_clone_lose_no_snapshot_either() {
     let drill = Some(Drill::SetBack);
-    none_failed(&all(2..14, Options { drill, ..SWARM }));
+    // Seeds 6, 13 and 20 set the copy back while it is written, each with another history.
+    none_failed(&all((2..14).chain([20]), Options { drill, ..SWARM }));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use headwater_store::repository::Repository;
 use super::blocks::{Maintained, Pair, Share, is_damage};
 use super::checks::AskedCheck;
 use super::contents::{Contents, Group};
-use super::oplog::{self, Oplogs};
+use super::oplog::{self, IfMissing, Oplogs};
 
 pub const DAY_MS: i64 = 86_400_000;
 
@@ -165,7 +165,12 @@ impl Job {
 
             let share = if reach.damage.is_some() { Share::all() } else { share };
             let oplogs = Oplogs::open(&pair.copy, state, newest).await?;
-            oplogs.scrub(&pair.first, &share, &mut done).await?;
+            let if_missing = if reach.is_unchecked {
+                IfMissing::LeaveGap
+            } else {
+                IfMissing::Report
+            };
+            oplogs.scrub(&pair, &share, if_missing, &mut done).await?;
             Ok::<_, HeadError>(done)
         };
 

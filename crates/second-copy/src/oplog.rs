@@ -18,7 +18,7 @@ use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, OtherOplogs, Walked};
 use headwater_store::repository::Repository;
 
-use super::blocks::{Maintained, Share};
+use super::blocks::{Maintained, Pair, Share};
 
 /// Segments of one oplog that are copied before the others have their turn: about 100 MB.
 const COPY_SEGMENTS_PER_TURN: usize = 4;
@@ -71,6 +71,15 @@ async fn continue_oplog(
         }
     }
     Ok(Transfer::Unfinished)
+}
+
+/// What a scrub does about a segment that the copy and the first store both lack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum IfMissing {
+    /// It counts as damage, since somebody may put it back.
+    Report,
+    /// A user has accepted the copy as it is, so the oplog gets a gap there.
+    LeaveGap,
 }
 
 /// The oplogs that have not expired, by incarnation.
@@ -161,10 +170,16 @@ impl Oplogs {
     }
 
     /// Checks the structure of each, reads a share of their segments, and heals the damaged ones from the first store.
-    pub async fn scrub(self, first: &Repository, share: &Share, done: &mut Maintained) -> Result<(), StoreError> {
+    pub async fn scrub(
+        self,
+        pair: &Pair,
+        share: &Share,
+        if_missing: IfMissing,
+        done: &mut Maintained,
+    ) -> Result<(), StoreError> {
         done.damage.extend(self.damage);
         for (incarnation, oplog) in self.open.into_iter().filter(|(_, oplog)| oplog.range().is_some()) {
-            let oplog = Arc::new(oplog.with_others(Arc::new(FirstOplog(first.clone(), incarnation))));
+            let oplog = Arc::new(oplog.with_others(Arc::new(FirstOplog(pair.first.clone(), incarnation))));
             let (_, mut faults) = oplog.check_structure().await?;
 
             let segments = oplog.segments().into_iter();
@@ -188,19 +203,67 @@ impl Oplogs {
             // The check of the structure and a walk may both have found an object, which is healed once.
             let mut seen = BTreeSet::new();
             for fault in faults {
-                if let Walked::Broken { key, after, detail, .. } = fault
+                if let Walked::Broken {
+                    key,
+                    after,
+                    until,
+                    detail,
+                } = fault
                     && seen.insert(key.clone())
                 {
                     tracing::warn!(key, detail, "the oplog of a copy is damaged");
-                    match oplog.heal(after, touched::keys).await? {
-                        Some(_) => done.healed.push(key),
-                        None => done.damage.push(format!("its oplog is damaged: {key}: {detail}")),
+                    if oplog.heal(after, touched::keys).await?.is_some() {
+                        done.healed.push(key);
+                    } else if if_missing == IfMissing::LeaveGap
+                        && oplog.removable_between(after, until).is_some()
+                        && is_missing(&pair.copy, &key).await?
+                        && lacks(&pair.first, incarnation, after, until).await?
+                    {
+                        leave_gap(&oplog, &key, after, until).await?;
+                    } else {
+                        done.damage.push(format!("its oplog is damaged: {key}: {detail}"));
                     }
                 }
             }
         }
         Ok(())
     }
+}
+
+async fn is_missing(store: &Repository, key: &str) -> Result<bool, StoreError> {
+    match store.objects().size(key).await {
+        Err(StoreError::NotFound(_)) => Ok(true),
+        size => size.map(|_| false),
+    }
+}
+
+/// Whether the first store is known to lack some of the entries after `after`, up to `until`.
+async fn lacks(first: &Repository, incarnation: Incarnation, after: Optime, until: Optime) -> Result<bool, StoreError> {
+    let oplog = match first.oplog(incarnation).await {
+        Err(StoreError::Damaged { .. }) => return Ok(false),
+        oplog => oplog?,
+    };
+    let is_in_range = oplog.range().is_some_and(|(start, tip)| start <= after && until <= tip);
+    let has_gap = oplog.gaps().iter().any(|(from, to)| *from < until && after < *to);
+    Ok(!is_in_range || has_gap)
+}
+
+/// Takes a missing segment out of its oplog, so that the copy no longer offers those points in time.
+async fn leave_gap(oplog: &OplogStore, key: &str, after: Optime, until: Optime) -> Result<(), StoreError> {
+    if oplog.range().is_some_and(|(start, _)| start == after) {
+        oplog.trim(until).await?;
+    } else {
+        oplog.trim_between(after, until).await?;
+    }
+
+    if oplog.segments().contains(&(after, until)) {
+        return Err(StoreError::unavailable(
+            key,
+            "a transfer has changed the oplog meanwhile",
+        ));
+    }
+    tracing::warn!(key, after = %after.ts, until = %until.ts, "the oplog of a reclaimed copy keeps a gap");
+    Ok(())
 }
 
 /// Reports the damage that a transfer meets in the first store. No other store stands in for that.
