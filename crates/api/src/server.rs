@@ -99,7 +99,15 @@ impl Server {
                 encode(api.present.catch_up_here(&set, at_least, patience).await?)
             }
             PeerRequest::FindSession(set, id) => encode(ownership.set(&set).await?.find_session(id).await),
-            PeerRequest::TrySource(_) | PeerRequest::TestChannels if !ctx.control.is_leader() => {
+            // A node that is cut off from a new leader still takes the former one for it.
+            PeerRequest::TrySource(_)
+            | PeerRequest::TestChannels
+            | PeerRequest::Orders(_)
+            | PeerRequest::Faults
+            | PeerRequest::Unopened
+            | PeerRequest::UnableAgents
+                if !ctx.control.is_leader() =>
+            {
                 let message = "this node is not the leader; try again";
                 Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
