@@ -18,6 +18,7 @@ pub mod progress;
 pub mod scratch;
 pub mod second_copies;
 pub mod sessions;
+pub mod sightings;
 mod source;
 mod storage;
 

@@ -74,13 +74,16 @@ impl HealthInputs<'_> {
     /// How much older the newest stored entry is than the newest one at the source. It grows while the source is
     /// silent, because there may be newer entries.
     pub fn lag_s(&self) -> Option<u64> {
-        let tip_s = self.tip?.ts.seconds();
-        let newest = self.report.source_last.max(self.report.source_newest);
-        match newest.zip(self.report.source_heard) {
+        let tip = self.tip?.ts;
+        let tip_s = tip.seconds();
+        match self.report.newest().zip(self.report.source_heard) {
             Some((newest, heard)) => {
                 let silence = self.silence(heard);
                 let unknown = if silence > REPORTS_WITHIN { silence.as_secs() } else { 0 };
-                Some(u64::from(newest.ts.seconds().saturating_sub(tip_s)) + unknown)
+                let by_positions = u64::from(newest.ts.seconds().saturating_sub(tip_s));
+                let first_seen = self.report.sightings.first_after(tip).unwrap_or(heard);
+                let by_sightings = heard.saturating_duration_since(first_seen).as_secs();
+                Some(by_positions.max(by_sightings) + unknown)
             }
             // After a restart of this daemon no report has come yet, so only the clocks can show the lag. The source's may be ahead.
             None if self.silence(self.owned) >= FOUND_WITHIN => {
@@ -354,6 +357,31 @@ mod tests {
         let mut ahead = report(now, 0);
         ahead.source_newest = at(-7200);
         assert_eq!(facts(now, &ahead).lag_s(), Some(0));
+    }
+
+    #[test]
+    fn the_lag_grows_while_the_cluster_time_stays_in_one_second() {
+        let now = Instant::now();
+        let position = |increment: u64| Some(Optime::new(Ts::new(u32::MAX, increment as u32), 1));
+        let live = LiveStatus::default();
+        for second in 0..=400 {
+            live.record_agent_report(AgentReport {
+                source_last: position(second),
+                source_newest: position(second),
+                ..report(now, 400 - second)
+            });
+        }
+
+        let report = live.last_report();
+        let stored = |increment| HealthInputs {
+            tip: position(increment),
+            ..facts(now, &report)
+        };
+        assert_eq!(
+            [400, 395, 305, 5].map(|tip| stored(tip).lag_s()),
+            [0, 0, 90, 390].map(Some)
+        );
+        assert_eq!(states(&stored(5)), [BackupState::Behind]);
     }
 
     #[test]

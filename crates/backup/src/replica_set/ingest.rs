@@ -35,6 +35,7 @@ use tokio::time::Instant;
 
 use crate::replica_set::fetches::FetchedDocuments;
 use crate::replica_set::live_status::AgentReport;
+use crate::replica_set::sightings::Sightings;
 use crate::replica_set::{ReplicaSetContext, Stores};
 
 /// A frame up to this size, packed and unpacked, is validated without a blocking thread: an idle source's no-op fits.
@@ -326,6 +327,7 @@ impl ReplicaSetContext {
             source_last: request.source_last,
             source_newest: request.source_newest,
             gap_since: None,
+            sightings: Sightings::default(),
             clocks,
             source_time_ms: (request.clock_ms.zip(request.source_ahead_ms))
                 .map(|(agent_ms, ahead_ms)| agent_ms + ahead_ms),

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::sightings::Sightings;
 use crate::loss::shards::History;
 
 /// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
@@ -31,6 +32,8 @@ pub struct AgentReport {
     pub source_newest: Option<Optime>,
     /// Since when `source_last` has been far behind `source_newest`. [`LiveStatus::record_agent_report`] sets it.
     pub gap_since: Option<Instant>,
+    /// When the source had its recent positions. [`LiveStatus::record_agent_report`] sets it.
+    pub sightings: Sightings,
     /// When the source last answered the agent.
     pub source_heard: Option<Instant>,
     /// How the clocks of the source and the agent differ from this node's.
@@ -62,6 +65,11 @@ const GAP_LASTS: Duration = Duration::from_secs(5);
 const STREAMS_WITHIN: Duration = Duration::from_secs(5);
 
 impl AgentReport {
+    /// The newest entry that the source is known to have.
+    pub fn newest(&self) -> Option<Optime> {
+        self.source_last.max(self.source_newest)
+    }
+
     /// Whether the agent has reported that it may not read a collection.
     pub fn is_unreadable(&self, name: &Namespace) -> bool {
         self.unreadable.as_ref().is_some_and(|all| all.contains(name))
@@ -163,6 +171,11 @@ impl LiveStatus {
     /// Records a report of an agent. If the agent does not know the state of the source, the last known one is kept.
     pub fn record_agent_report(&self, mut report: AgentReport) {
         let mut inner = self.lock();
+        report.sightings = std::mem::take(&mut inner.report.sightings);
+        if let Some((newest, heard)) = report.newest().zip(report.source_heard) {
+            report.sightings.record(newest.ts, heard);
+        }
+
         let known = &inner.report;
         if report.source_last.is_none() && report.source_newest.is_none() {
             report.source_last = known.source_last;
