@@ -74,10 +74,7 @@ pub async fn remove_unresolvable(
                 from: from.into(),
                 to: to.into(),
             };
-            let outside = [
-                range(Ts::ZERO, Ts(begin.0.saturating_sub(1))),
-                range(resumes, Ts::MAX),
-            ];
+            let outside = [range(Ts::ZERO, Ts(begin.0.saturating_sub(1))), range(resumes, Ts::MAX)];
             offered = intersect(&offered, &outside);
         }
     }
