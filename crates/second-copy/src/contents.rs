@@ -339,6 +339,18 @@ impl Contents {
                 .take_while(|(_, at, _)| others_copied_to.is_none_or(|others_copied_to| at.ts <= others_copied_to))
                 .count();
             later.drain(..older.min(later.len().saturating_sub(1)));
+
+            // Until the copy has a checkpoint, the member's oplog there may have begun at the first one. An earlier snapshot
+            // would then not connect to it.
+            let is_checkpoint = |(.., id): &Rank| {
+                let snapshot = first.state.snapshots.get(&(set.clone(), id.clone()));
+                snapshot.is_some_and(|snapshot| snapshot.checkpoint.is_some())
+            };
+            if !self.has_checkpoint(set.deployment())
+                && let Some(first_checkpoint) = later.iter().position(is_checkpoint)
+            {
+                later.drain(..first_checkpoint);
+            }
         }
 
         let group = |(.., id): Rank| {
@@ -350,6 +362,11 @@ impl Contents {
             }
         };
         later.into_iter().map(group).collect()
+    }
+
+    fn has_checkpoint(&self, directory: &DeploymentName) -> bool {
+        let mut snapshots = self.state.snapshots_of_deployment(directory);
+        snapshots.any(|(_, snapshot)| snapshot.checkpoint.is_some())
     }
 
     /// Whether a member of `group` still waits for an earlier snapshot, which it would never get once `group` is copied.

@@ -108,6 +108,21 @@ fn a_copy_begins_with_the_newest_snapshot_and_skips_none_for_a_new_shard() {
 }
 
 #[test]
+fn a_member_does_not_go_back_before_the_checkpoint_at_which_its_oplog_has_begun() {
+    let (mut first, mut copy) = (Contents::default(), Contents::default());
+    take(&mut first, &["a"], 1, false);
+    copy.follow(&first, set("a").deployment(), Retention::default(), ms(1));
+    let under_way = copy.wanted(&first, &set("a")).remove(0);
+
+    take(&mut first, &["b"], 2, false);
+    take(&mut first, &["a", "b"], 3, false);
+    assert_eq!(copy.wanted(&first, &set("b"))[0].id.to_string(), "d3");
+
+    copy.admit(under_way);
+    assert_eq!(catch_up(&mut copy, &first, &["b", "a"], 3), ["d3"]);
+}
+
+#[test]
 fn a_kept_snapshot_that_the_first_store_loses_stays_for_a_month() {
     let (mut first, mut copy) = (Contents::default(), Contents::default());
     for day in [1, 50, 100] {
